@@ -4,6 +4,8 @@
 //! - a stream's bytes are frames as its members' clients read them, in the order of the room;
 //! - members are served in rounds, and each is given all that was said since its last time: what comes while a round is
 //!   under way reaches those who are still to come at once, and the others in the next;
+//! - a round that leaves nobody behind is followed by one in the other direction: the sockets that were written to last are still
+//!   in the processor's cache, and nobody is always last. Otherwise the direction stays, so that nobody waits two rounds;
 //! - a new member is as far as the stream is: it is given nothing of before.
 
 use std::ops::Range;
@@ -113,8 +115,9 @@ impl Log {
 pub(crate) struct Stream {
     /// Each with the position up to which it was given everything, by a write or by a cursor.
     members: IndexMap<ConnKey, u64>,
-    /// The member that is served next.
+    /// Where the round is: members from here on are still to come, or those before it if it goes `backwards`.
     hand: usize,
+    backwards: bool,
     /// Everybody was given everything up to here.
     given: u64,
     log: Log,
@@ -190,14 +193,15 @@ impl Stream {
 
     /// The next member of the round that is not as far as `end`, and how far it is; it counts as served. `None` ends the round.
     pub(super) fn next(&mut self, end: u64) -> Option<(ConnKey, u64)> {
-        while let Some((member, given)) = self.members.get_index_mut(self.hand) {
-            self.hand += 1;
+        loop {
+            let at = if self.backwards { self.hand.min(self.members.len()).checked_sub(1)? } else { self.hand };
+            let (member, given) = self.members.get_index_mut(at)?;
+            self.hand = if self.backwards { at } else { at + 1 };
             let from = std::mem::replace(given, end);
             if from < end {
                 return Some((*member, from));
             }
         }
-        None
     }
 
     /// How far one member is if that is not as far as `end`; it counts as served.
@@ -216,8 +220,9 @@ impl Stream {
     /// Begins the next round, and forgets what nobody needs; a cursor further behind than `log_bytes_max` may lose its bytes.
     pub(super) fn end_round(&mut self, log_bytes_max: usize) {
         let end = self.log.end();
-        self.hand = 0;
         self.given = self.members.values().copied().min().unwrap_or(end);
+        self.backwards ^= self.given == end;
+        self.hand = if self.backwards { usize::MAX } else { 0 };
         self.skips.retain(|skip| skip.bytes.start >= self.given);
         if self.cursors == 0 {
             self.log.forget_before(self.given);

@@ -144,6 +144,24 @@ fn what_is_said_during_a_round_reaches_those_still_to_come_at_once_and_the_other
 }
 
 #[test]
+fn a_round_begins_where_the_last_one_ended_unless_somebody_still_waits() {
+    let mut rooms = Rooms::new(8);
+    let id = room(&mut rooms, &[Parser::Json; 4]);
+    let say = |rooms: &mut Rooms, most| {
+        append(rooms, id, b"a", &[]);
+        serve(rooms, json(id), most).into_iter().map(|(member, _)| member).collect::<Vec<_>>()
+    };
+    assert_eq!(say(&mut rooms, 9), [0, 1, 2, 3]);
+    assert_eq!(say(&mut rooms, 2), [3, 2]);
+    assert_eq!(say(&mut rooms, 9), [1, 0]);
+    assert_eq!(say(&mut rooms, 1), [3], "it has waited longest");
+    forget(&mut rooms, id, 3);
+    forget(&mut rooms, id, 2);
+    assert_eq!(say(&mut rooms, 9), [1, 0], "whoever leaves takes nobody's turn along");
+    assert_eq!(say(&mut rooms, 9), [0, 1]);
+}
+
+#[test]
 fn one_member_can_be_served_before_its_time_and_gets_nothing_twice() {
     let mut rooms = Rooms::new(8);
     let id = room(&mut rooms, &[Parser::Json; 2]);
