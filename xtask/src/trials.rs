@@ -23,10 +23,11 @@ const JOINS: [(&str, &str); 5] = [
     ("join max ms", "/join/max_ms"),
 ];
 /// The same of `loadtest stalled`.
-const STALLED: [(&str, &str); 7] = [
+const STALLED: [(&str, &str); 8] = [
     ("stalled members not cut off", "/kept"),
     ("MiB before", "/before_mib"),
     ("MiB at most", "/peak_mib"),
+    ("MiB in the kernel at most", "/kernel_mib"),
     ("others p50 ms, all reading", "/reading/p50_ms"),
     ("others p50 ms, members stalled", "/stalled/p50_ms"),
     ("others p99 ms, all reading", "/reading/p99_ms"),

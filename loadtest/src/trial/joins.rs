@@ -137,7 +137,7 @@ pub(super) async fn run(args: &JoinsArgs) -> Result<Joins, TrialError> {
 
 /// One client; how many items of history it was given.
 async fn client(args: &JoinsArgs, latency: &RefCell<Latency>) -> Result<u64, TrialError> {
-    let mut peer = Peer::connect(args.target.target, None).await?;
+    let mut peer = Peer::connect(args.target.target).await?;
     let asked = clock::now_ns();
     peer.say(&format!(r#"420["room:join",{{"room":"{ROOM}","history":{{"last":{}}}}}]"#, args.history)).await?;
     let ack = peer.expect("430[", "the answer to the join").await?;

@@ -17,7 +17,7 @@ use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
 use super::peer::Peer;
-use super::stalled::{joined, measure, watch};
+use super::stalled::{join, measure, watch};
 use super::{EVENT, ROOM, Target, TrialError};
 use crate::clock;
 use crate::server::Servers;
@@ -187,11 +187,11 @@ pub(super) async fn run(args: &OverloadArgs) -> Result<Overload, TrialError> {
     let (tracker, to) = (TaskTracker::new(), args.target.target);
     let mut clients = Vec::new();
     for _ in 0..args.members {
-        let (peer, stage) = (joined(to, None).await?, stage.clone());
+        let (peer, stage) = (join(Peer::connect(to).await?).await?, stage.clone());
         clients.push(tracker.spawn_local(async move { throw_away(peer, &stage).await }));
     }
     for _ in 0..args.publishers {
-        let (peer, stage) = (Peer::connect(to, None).await?, stage.clone());
+        let (peer, stage) = (Peer::connect(to).await?, stage.clone());
         clients.push(tracker.spawn_local(async move { publish(peer, &stage).await }));
     }
     sleep(SETTLE).await;
@@ -241,7 +241,7 @@ pub(super) async fn run(args: &OverloadArgs) -> Result<Overload, TrialError> {
 /// A newcomer, who tries again for as long as he is refused: memory may be short for a while yet.
 async fn come_and_measure(to: SocketAddr, stage: &Stage) -> Result<(), TrialError> {
     loop {
-        match joined(to, None).await {
+        match join(Peer::connect(to).await?).await {
             Ok(peer) => return measure(peer, &stage.latency, &stage.over).await,
             Err(error) if stage.over.is_cancelled() => return Err(error),
             Err(_) => sleep(COMES_AGAIN).await,

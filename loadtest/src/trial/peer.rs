@@ -26,12 +26,13 @@ pub(super) struct Peer {
 }
 
 impl Peer {
-    /// A client with a socket in `/`. The kernel may be told to hold little for it.
-    pub(super) async fn connect(to: SocketAddr, receive_buffer: Option<u32>) -> Result<Peer, TrialError> {
-        Ok(Peer::enter(to, receive_buffer, "").await?.0)
+    /// A client with a socket in `/`.
+    pub(super) async fn connect(to: SocketAddr) -> Result<Peer, TrialError> {
+        Ok(Peer::enter(to, None, "").await?.0)
     }
 
-    /// The same for a client that says something of itself, a JSON object; and how it is welcomed.
+    /// The same for a client that says something of itself, a JSON object, and how it is welcomed. The kernel may be told to
+    /// hold little for it.
     pub(super) async fn enter(
         to: SocketAddr,
         receive_buffer: Option<u32>,

@@ -38,14 +38,14 @@ pub(super) struct Pace {
 
 /// Publishes until it is stopped, then waits for the answers that are missing.
 pub(super) async fn publish(to: SocketAddr, pace: Pace, progress: &Progress) -> Result<(), TrialError> {
-    let mut peer = Peer::connect(to, None).await?;
+    let mut peer = Peer::connect(to).await?;
     let filler = "x".repeat(pace.payload);
     let start = clock::now_ns();
     let interval = 1_000_000_000 / u64::from(pace.rate.max(1));
     let mut tick = tokio::time::interval(TICK);
     while !progress.stop.get() || progress.acked.get() + progress.refused.get() < progress.sent.get() {
         tick.tick().await;
-        let due = (clock::now_ns() - start) / interval;
+        let due = (clock::now_ns() - start) / interval + 1;
         while progress.sent.get() < due && !progress.stop.get() {
             let n = progress.sent.replace(progress.sent.get() + 1);
             let at = start + n * interval;

@@ -1,7 +1,8 @@
 //! `loadtest stalled`: most members of a room stop reading; what that costs the server and the others.
 //!
 //! Invariants: the same members are there all the time, so that only their reading changes; the others are measured for
-//! the same time before and after; memory is the server's resident memory, read five times a second.
+//! the same time before and after, from the moment in which the members stop; memory is what is resident of the server and what the
+//! kernel holds for all TCP sockets of the machine, both read five times a second.
 
 use std::cell::{Cell, RefCell};
 use std::fmt;
@@ -24,9 +25,10 @@ const RECEIVE_BUFFER: u32 = 4_096;
 /// How often a member that reads looks, and memory is read.
 const LOOK: Duration = Duration::from_millis(200);
 const LOOKS_PER_PONG: u32 = 10;
+const LOOKS_FOR_THE_END: u32 = 10;
 /// Bytes that are thrown away at once.
 const SCRATCH: usize = 64 * 1024;
-/// Time between changing something and measuring.
+/// Time between the last join and measuring.
 const SETTLE: Duration = Duration::from_secs(2);
 /// What stalled members may cost.
 const MEMORY_MAX_MIB: f64 = 64.0;
@@ -56,6 +58,9 @@ pub(crate) struct StalledArgs {
     /// Seconds of measuring, before and after.
     #[arg(long, value_name = "S", default_value_t = 15)]
     seconds: u64,
+    /// What those that stop reading say as they connect, such as `{"recovery":true}`.
+    #[arg(long, value_name = "JSON", default_value = "")]
+    auth: String,
 }
 
 /// What came of it.
@@ -70,13 +75,15 @@ pub(crate) struct Stalled {
     /// Resident memory before the members stopped, and the most of it since.
     before_mib: f64,
     peak_mib: f64,
+    /// The most that the kernel held for sockets since, beyond what it did before anybody came.
+    kernel_mib: f64,
     refused: u64,
 }
 
 impl Stalled {
     /// Memory that stalled members cost.
     fn cost_mib(&self) -> f64 {
-        self.peak_mib - self.before_mib
+        self.peak_mib - self.before_mib + self.kernel_mib
     }
 
     fn ratio(&self) -> f64 {
@@ -93,13 +100,14 @@ impl fmt::Display for Stalled {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         writeln!(
             f,
-            "{} stalled members ({} of them kept) cost {:.1} MiB ({:.1} to {:.1}); the others' p99 is {:.2} times what it \
-             was: p50 {:.2} and p99 {:.2} ms before, p50 {:.2} and p99 {:.2} ms with them",
+            "{} stalled members ({} of them kept) cost {:.1} MiB (resident {:.1} to {:.1}, {:.1} in the kernel); the others' \
+             p99 is {:.2} times what it was: p50 {:.2} and p99 {:.2} ms before, p50 {:.2} and p99 {:.2} ms with them",
             self.members,
             self.kept,
             self.cost_mib(),
             self.before_mib,
             self.peak_mib,
+            self.kernel_mib,
             self.ratio(),
             self.reading.p50_ms,
             self.reading.p99_ms,
@@ -129,14 +137,14 @@ pub(super) async fn run(args: &StalledArgs) -> Result<Stalled, TrialError> {
         scratch: RefCell::new(vec![0; SCRATCH]),
     });
     let tracker = TaskTracker::new();
-    let to = args.target.target;
+    let (to, kernel_before) = (args.target.target, kernel_bytes()?);
     let (mut members, mut tasks) = (Vec::new(), Vec::new());
     for _ in 0..args.members {
-        let (peer, stage) = (joined(to, Some(RECEIVE_BUFFER)).await?, stage.clone());
+        let (peer, stage) = (join(Peer::enter(to, Some(RECEIVE_BUFFER), &args.auth).await?.0).await?, stage.clone());
         members.push(tracker.spawn_local(async move { member(peer, &stage).await }));
     }
     for _ in 0..args.others {
-        let (peer, stage) = (joined(to, None).await?, stage.clone());
+        let (peer, stage) = (join(Peer::connect(to).await?).await?, stage.clone());
         tasks.push(tracker.spawn_local(async move { measure(peer, &stage.latency, &stage.over).await }));
     }
     let (shared, pace) = (stage.clone(), Pace { rate: args.rate, payload: args.payload });
@@ -149,9 +157,9 @@ pub(super) async fn run(args: &StalledArgs) -> Result<Stalled, TrialError> {
     let before_mib = watch(&server, measured).await?;
     let reading = stage.latency.borrow().summary();
     stage.stalled.set(true);
-    let settling = watch(&server, SETTLE).await?;
     stage.latency.replace(Latency::new());
-    let peak_mib = watch(&server, measured).await?.max(settling);
+    let kernel = most_mib(measured, || Ok(kernel_bytes()?.saturating_sub(kernel_before)));
+    let (peak_mib, kernel_mib) = tokio::try_join!(watch(&server, measured), kernel)?;
     let stalled = stage.latency.borrow().summary();
 
     stage.progress.stop.set(true);
@@ -164,24 +172,33 @@ pub(super) async fn run(args: &StalledArgs) -> Result<Stalled, TrialError> {
         task.await.unwrap_or(Ok(()))?;
     }
     let (members, refused) = (args.members, stage.progress.refused.get());
-    Ok(Stalled { members, kept, reading, stalled, before_mib, peak_mib, refused })
+    Ok(Stalled { members, kept, reading, stalled, before_mib, peak_mib, kernel_mib, refused })
 }
 
 /// The most memory the server had in that time, in MiB.
 pub(super) async fn watch(server: &Servers, time: Duration) -> Result<f64, TrialError> {
+    most_mib(time, || Ok(server.usage()?.unwrap_or_default().rss_bytes)).await
+}
+
+/// What the kernel holds for TCP sockets: no process has it resident, and a container is charged for it.
+fn kernel_bytes() -> std::io::Result<u64> {
+    let text = std::fs::read_to_string("/proc/net/sockstat")?;
+    let pages = text.lines().find_map(|line| line.strip_prefix("TCP:")?.split_once(" mem ")?.1.parse::<u64>().ok());
+    Ok(pages.ok_or_else(|| std::io::Error::other("/proc/net/sockstat has no memory of TCP"))? * procfs::page_size())
+}
+
+async fn most_mib(time: Duration, bytes: impl Fn() -> Result<u64, TrialError>) -> Result<f64, TrialError> {
     let end = tokio::time::Instant::now() + time;
     let mut most = 0.0_f64;
     while tokio::time::Instant::now() < end {
-        let bytes = server.usage()?.unwrap_or_default().rss_bytes;
-        most = most.max(bytes as f64 / f64::from(1 << 20));
+        most = most.max(bytes()? as f64 / f64::from(1 << 20));
         tokio::time::sleep(LOOK).await;
     }
     Ok(most)
 }
 
-/// A client that is in the room.
-pub(super) async fn joined(to: std::net::SocketAddr, receive_buffer: Option<u32>) -> Result<Peer, TrialError> {
-    let mut peer = Peer::connect(to, receive_buffer).await?;
+/// The client, in the room.
+pub(super) async fn join(mut peer: Peer) -> Result<Peer, TrialError> {
     peer.say(&format!(r#"420["room:join",{{"room":"{ROOM}"}}]"#)).await?;
     loop {
         // The room is being published to by then.
@@ -206,7 +223,12 @@ async fn member(mut peer: Peer, stage: &Stage) -> Result<(), TrialError> {
         }
         tokio::time::sleep(LOOK).await;
     }
-    peer.discard(&mut stage.scratch.borrow_mut())
+    // Its end comes behind what the kernel still had for it.
+    for _ in 0..LOOKS_FOR_THE_END {
+        tokio::time::sleep(LOOK).await;
+        peer.discard(&mut stage.scratch.borrow_mut())?;
+    }
+    Ok(())
 }
 
 /// Reads until it is over, and measures.

@@ -92,7 +92,7 @@ pub(super) async fn run(args: &WaitingArgs) -> Result<Waiting, TrialError> {
         pids.extend(come_and_go(args, first..args.sessions.min(first + args.at_once)).await?);
     }
     let after_mib = memory(&server).await?;
-    let mut speaker = Peer::connect(args.target.target, None).await?;
+    let mut speaker = Peer::connect(args.target.target).await?;
     for room in 0..args.rooms {
         let publish =
             format!(r#"42{room}["room:publish",{{"room":"waiting-{room}","event":"{EVENT}","args":[{room}]}}]"#);
