@@ -224,8 +224,7 @@ impl Connections {
         self.next_serial = self.next_serial.wrapping_add(1);
         let serial = self.next_serial;
         let index = self.places.insert((serial, connection));
-        // A process holds far fewer than 2³² descriptors.
-        ConnKey { index: u32::try_from(index).unwrap_or(u32::MAX), serial }
+        key(index, serial)
     }
 
     /// The connection, if it is still there.
@@ -250,8 +249,16 @@ impl Connections {
 
     /// All connections.
     pub(crate) fn iter(&self) -> impl Iterator<Item = (ConnKey, &Connection)> {
-        self.places.iter().map(|(index, (serial, connection))| {
-            (ConnKey { index: u32::try_from(index).unwrap_or(u32::MAX), serial: *serial }, connection)
-        })
+        self.places.iter().map(|(index, (serial, connection))| (key(index, *serial), connection))
     }
+
+    /// All connections.
+    pub(crate) fn iter_mut(&mut self) -> impl Iterator<Item = (ConnKey, &mut Connection)> {
+        self.places.iter_mut().map(|(index, (serial, connection))| (key(index, *serial), connection))
+    }
+}
+
+fn key(index: usize, serial: u32) -> ConnKey {
+    // A process holds far fewer than 2³² descriptors.
+    ConnKey { index: u32::try_from(index).unwrap_or(u32::MAX), serial }
 }

@@ -39,6 +39,7 @@ use crate::{
     key::ConnKey,
     message::Message,
     orders::Order,
+    outbox::behind_max,
     room::{Manner, RoomId, Rooms},
     settings::Settings,
     tally::Tally,
@@ -281,7 +282,7 @@ impl Gateway {
         }
         let outgoing = context.shards.iter().map(|_| Vec::new()).collect();
         let settings = context.settings().clone();
-        let rooms = Rooms::new(settings.config.limits.queue_bytes.bytes());
+        let rooms = Rooms::new(behind_max(settings.config.limits.queue_bytes.bytes()));
         Gateway {
             context,
             settings,

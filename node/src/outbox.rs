@@ -3,37 +3,29 @@
 //! Invariants:
 //! - bytes leave in the order they were given, whole frames only: a partial write is finished before anything else;
 //! - while the kernel takes everything, nothing is kept: the turn's bytes are written from the room's buffer itself;
-//! - a connection that lags holds a cursor into each room's log, not a copy, and its own bytes in as few stretches as their
-//!   place between those of rooms allows: however small an answer is, it costs its bytes;
-//! - every byte that left is counted once (`take_sent`), and no other;
-//! - what it is behind in rooms and what it has not read of its own answers are bounded apart (`is_over`): a large answer
-//!   over a slow line is no reason to cut anybody off.
+//! - what it does not take waits in a `Lag`, and everything later behind that;
+//! - every byte that left is counted once (`take_sent`), and no other.
 
-use std::{collections::VecDeque, io};
+mod lag;
 
-use bytes::{Buf, BytesMut};
+use std::io;
+
+use bytes::Bytes;
 
 use crate::{
     room::{Rooms, StreamId},
     transport::tcp::Tcp,
 };
+use lag::Lag;
+pub(crate) use lag::behind_max;
 
-/// Answers that may wait for one connection: two of the largest histories. Beyond it, or beyond what it may be
-/// behind in rooms if that is more, the connection is cut off.
-const OWN_BYTES_MAX: usize = 8 * 1024 * 1024;
 /// Capacity for own bytes that is kept when all have left: most clients are idle most of the time.
 const OWN_BYTES_KEPT: usize = 512;
 /// Bytes handed to the kernel in one call while catching up.
 const CATCH_UP_BYTES: usize = 256 * 1024;
-
-/// One stretch of what a lagging connection is behind.
-#[derive(Debug)]
-enum Segment {
-    /// Bytes only this connection gets.
-    Own(BytesMut),
-    /// The room's log from one position to another.
-    Room { stream: StreamId, from: u64, to: u64 },
-}
+/// What the kernel is given at most so that a connection that is cut off can be told why: the rest of a message, or what TLS has
+/// encrypted ahead.
+const CUT_BYTES_MAX: usize = 128 * 1024;
 
 /// How far a write got.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -53,19 +45,9 @@ pub(crate) enum Progress {
 pub(crate) struct Outbox {
     own: Vec<u8>,
     /// Apart: most have none, and what is written to thousands at a time has to be small.
-    backlog: Option<Box<Backlog>>,
+    lag: Option<Box<Lag>>,
     /// Bytes that left and were not asked for.
     sent: u64,
-}
-
-/// What a connection is behind; there is one while it is.
-#[derive(Debug, Default)]
-struct Backlog {
-    segments: VecDeque<Segment>,
-    /// Bytes of those that stand in rooms' logs.
-    room_bytes: usize,
-    /// Bytes of those that only this connection gets.
-    own_bytes: usize,
 }
 
 impl Outbox {
@@ -74,21 +56,24 @@ impl Outbox {
         &mut self.own
     }
 
-    /// Whether the connection is too far behind to be kept.
-    pub(crate) fn is_over(&self, room_bytes_max: usize) -> bool {
-        self.backlog.as_ref().is_some_and(|backlog| {
-            backlog.room_bytes > room_bytes_max || backlog.own_bytes > OWN_BYTES_MAX.max(room_bytes_max)
-        })
+    /// Whether the connection is too far behind to be kept even for a moment.
+    pub(crate) fn is_over(&self, queue_bytes: usize) -> bool {
+        self.lag.as_ref().is_some_and(|lag| lag.is_over(queue_bytes))
+    }
+
+    /// To be asked once a second: whether it has been beyond `queue_bytes` for too long without catching up.
+    pub(crate) fn stays_behind(&mut self, queue_bytes: usize) -> bool {
+        self.lag.as_mut().is_some_and(|lag| lag.stays_behind(queue_bytes))
     }
 
     /// Bytes that wait.
     pub(crate) fn behind(&self) -> usize {
-        self.backlog.as_ref().map_or(0, |backlog| backlog.room_bytes + backlog.own_bytes)
+        self.lag.as_ref().map_or(0, |lag| lag.bytes())
     }
 
     /// Whether the connection lags.
     pub(crate) fn is_lagging(&self) -> bool {
-        self.backlog.is_some()
+        self.lag.is_some()
     }
 
     /// Bytes that left since the last call.
@@ -96,140 +81,91 @@ impl Outbox {
         std::mem::take(&mut self.sent)
     }
 
-    /// Writes the own bytes, or queues them behind the backlog.
+    /// Writes the own bytes, or queues them behind what waits.
     pub(crate) fn flush(&mut self, tcp: &Tcp) -> Progress {
         if self.own.is_empty() {
             return if self.is_lagging() { Progress::Blocked } else { Progress::Done };
         }
-        if self.is_lagging() {
-            self.queue_own(0);
-            return Progress::Blocked;
-        }
-        match write(tcp, &self.own, &mut self.sent) {
-            Ok(written) if written == self.own.len() => {
-                self.forget_own();
-                Progress::Done
-            }
-            Ok(written) => {
-                self.queue_own(written);
-                Progress::Blocked
-            }
-            Err(error) => lost(&error),
-        }
+        let mut own = std::mem::take(&mut self.own);
+        let progress = self.offer(tcp, &own, |lag, written| lag.push_own(&own[written..]));
+        own.clear();
+        own.shrink_to(OWN_BYTES_KEPT);
+        self.own = own;
+        progress
     }
 
-    /// Writes frames behind the own bytes; what the kernel does not take is kept as they are.
-    pub(crate) fn write_own(&mut self, tcp: &Tcp, frames: &[u8]) -> Progress {
-        let mut rest = frames;
-        if self.own.is_empty() && !self.is_lagging() {
-            match write(tcp, frames, &mut self.sent) {
-                Ok(written) => rest = &frames[written..],
-                Err(error) => return lost(&error),
-            }
-        }
-        self.own.extend_from_slice(rest);
-        self.flush(tcp)
+    /// Writes frames that others get too; what the kernel does not take stays shared with them.
+    pub(crate) fn write_shared(&mut self, tcp: &Tcp, frames: &Bytes) -> Progress {
+        self.offer(tcp, frames, |lag, written| lag.push_shared(frames.slice(written..)))
     }
 
     /// Writes a stream's turn (`turn` stands in its log from `start` on), or notes that this connection is behind.
     ///
     /// The flag says whether a cursor into the log was made: the log must then be kept (`Rooms::release` ends it).
+    #[inline]
     pub(crate) fn write_turn(&mut self, tcp: &Tcp, stream: StreamId, start: u64, turn: &[u8]) -> (Progress, bool) {
-        if let ended @ (Progress::Broken | Progress::Behind) = self.flush(tcp) {
-            return (ended, false);
+        let mut cursor = false;
+        let progress = self.offer(tcp, turn, |lag, written| {
+            cursor = lag.push_room(stream, start + written as u64, turn.len() - written);
+        });
+        (progress, cursor)
+    }
+
+    /// Writes frames behind all that was given before. If not all leave, `keep` is told how many bytes did.
+    #[inline]
+    fn offer(&mut self, tcp: &Tcp, frames: &[u8], keep: impl FnOnce(&mut Lag, usize)) -> Progress {
+        if !self.own.is_empty()
+            && let ended @ (Progress::Broken | Progress::Behind) = self.flush(tcp)
+        {
+            return ended;
         }
-        let to = start + turn.len() as u64;
-        if self.is_lagging() {
-            return (Progress::Blocked, self.queue_room(stream, start, to));
+        match &mut self.lag {
+            Some(lag) => keep(lag, 0),
+            None => match write(tcp, frames, &mut self.sent) {
+                Ok(written) if written == frames.len() => return Progress::Done,
+                Ok(written) => keep(self.lag.insert(Box::new(Lag::after(frames, written))), written),
+                Err(error) => return lost(&error),
+            },
         }
-        match write(tcp, turn, &mut self.sent) {
-            Ok(written) if written == turn.len() => (Progress::Done, false),
-            Ok(written) => (Progress::Blocked, self.queue_room(stream, start + written as u64, to)),
-            Err(error) => (lost(&error), false),
-        }
+        Progress::Blocked
     }
 
     /// Catches up as far as the kernel lets it. Call when the socket is writable.
     pub(crate) fn catch_up(&mut self, tcp: &Tcp, rooms: &mut Rooms) -> Progress {
-        while let Some(Backlog { segments, room_bytes, own_bytes }) = self.backlog.as_deref_mut() {
-            let Some(segment) = segments.front_mut() else {
-                self.backlog = None;
-                break;
-            };
-            let (written, offered) = match segment {
-                Segment::Own(bytes) => (write(tcp, bytes, &mut self.sent), bytes.len()),
-                Segment::Room { stream, from, to } => match rooms.log(*stream, *from, *to) {
-                    Some(chunk) => {
-                        let chunk = &chunk[..chunk.len().min(CATCH_UP_BYTES)];
-                        (write(tcp, chunk, &mut self.sent), chunk.len())
-                    }
-                    None => return Progress::Behind,
-                },
-            };
-            let written = match written {
+        while let Some(lag) = self.lag.as_mut().filter(|lag| !lag.is_empty()) {
+            let Some(front) = lag.front(rooms) else { return Progress::Behind };
+            let offered = front.len().min(CATCH_UP_BYTES);
+            let written = match write(tcp, &front[..offered], &mut self.sent) {
                 Ok(written) => written,
                 Err(error) => return lost(&error),
             };
-            let finished = match segment {
-                Segment::Own(bytes) => {
-                    *own_bytes -= written;
-                    bytes.advance(written);
-                    bytes.is_empty()
-                }
-                Segment::Room { from, to, .. } => {
-                    *room_bytes -= written;
-                    *from += written as u64;
-                    from == to
-                }
-            };
-            if finished && let Some(Segment::Room { stream, .. }) = segments.pop_front() {
-                rooms.release(stream);
-            }
+            lag.advance(written, rooms);
             if written < offered {
                 return Progress::Blocked;
             }
         }
+        self.lag = None;
         self.flush(tcp)
     }
 
-    /// Gives up everything that waits.
-    pub(crate) fn abandon(&mut self, rooms: &mut Rooms) {
-        for segment in std::mem::take(self).backlog.into_iter().flat_map(|backlog| backlog.segments) {
-            if let Segment::Room { stream, .. } = segment {
-                rooms.release(stream);
-            }
+    /// Gives up what waits but for the end of the frame that is under way; whether another frame can follow.
+    pub(crate) fn cut(&mut self, tcp: &Tcp, rooms: &mut Rooms) -> bool {
+        let Some(lag) = self.lag.take() else { return true };
+        let rest = lag.front_frames(rooms, tcp.encrypted_ahead()).filter(|rest| rest.len() <= CUT_BYTES_MAX);
+        let is_whole = rest.is_some();
+        self.own = rest.unwrap_or_default().to_vec();
+        lag.abandon(rooms);
+        is_whole
+    }
+
+    /// Leaves the kernel as much as it can hold, and gives up the rest.
+    pub(crate) fn finish(&mut self, tcp: &Tcp, rooms: &mut Rooms) {
+        if self.flush(tcp) == Progress::Blocked {
+            tcp.allow_unsent();
+            self.catch_up(tcp, rooms);
         }
-    }
-
-    fn queue_own(&mut self, written: usize) {
-        let rest = &self.own[written..];
-        let backlog = self.backlog.get_or_insert_default();
-        backlog.own_bytes += rest.len();
-        match backlog.segments.back_mut() {
-            Some(Segment::Own(bytes)) => bytes.extend_from_slice(rest),
-            Some(Segment::Room { .. }) | None => backlog.segments.push_back(Segment::Own(BytesMut::from(rest))),
-        }
-        self.forget_own();
-    }
-
-    fn forget_own(&mut self) {
-        self.own.clear();
-        self.own.shrink_to(OWN_BYTES_KEPT);
-    }
-
-    /// Notes a stretch of a room's log; whether that made a new cursor.
-    fn queue_room(&mut self, stream: StreamId, from: u64, to: u64) -> bool {
-        let backlog = self.backlog.get_or_insert_default();
-        backlog.room_bytes += usize::try_from(to - from).unwrap_or(usize::MAX);
-        match backlog.segments.back_mut() {
-            Some(Segment::Room { stream: last, to: end, .. }) if *last == stream && *end == from => {
-                *end = to;
-                false
-            }
-            Some(Segment::Own(_) | Segment::Room { .. }) | None => {
-                backlog.segments.push_back(Segment::Room { stream, from, to });
-                true
-            }
+        if let Some(lag) = self.lag.take() {
+            lag.abandon(rooms);
         }
     }
 }
@@ -240,6 +176,7 @@ fn lost(error: &io::Error) -> Progress {
 }
 
 /// A non-blocking write, counted in `sent`; 0 when the kernel takes nothing now.
+#[inline]
 fn write(tcp: &Tcp, bytes: &[u8], sent: &mut u64) -> io::Result<usize> {
     match tcp.try_write(bytes) {
         Ok(written) => {
@@ -253,8 +190,8 @@ fn write(tcp: &Tcp, bytes: &[u8], sent: &mut u64) -> io::Result<usize> {
 
 #[cfg(test)]
 mod tests {
-    use bytes::Bytes;
     use mesh::room::RoomKey;
+    use protocol::engine::frame;
     use socket2::SockRef;
     use tokio::{
         io::{AsyncRead, AsyncReadExt},
@@ -262,7 +199,7 @@ mod tests {
     };
 
     use super::*;
-    use crate::{key::ConnKey, room::Form};
+    use crate::{key::ConnKey, room::Form, transport::tcp};
 
     /// Two ends of a connection whose kernel takes little.
     async fn sockets() -> (TcpStream, TcpStream) {
@@ -307,7 +244,7 @@ mod tests {
     #[tokio::test]
     async fn a_laggard_behind_tls_gets_every_byte_in_order_once_it_reads() {
         let (near, far) = sockets().await;
-        let (near, far) = crate::transport::tcp::tests::encrypted(near, far).await;
+        let (near, far) = tcp::tests::encrypted(near, far).await;
         catches_up(near, far).await;
     }
 
@@ -322,7 +259,7 @@ mod tests {
                 outbox.own().extend_from_slice(&bytes);
                 outbox.flush(&near);
             } else if n % 5 == 0 {
-                outbox.write_own(&near, &bytes);
+                outbox.write_shared(&near, &bytes.into());
             } else {
                 turn(&mut outbox, &near, &mut rooms, if n % 3 == 0 { a } else { b }, &bytes);
             }
@@ -352,24 +289,65 @@ mod tests {
         let (mut outbox, mut rooms) = (Outbox::default(), Rooms::new(1_024));
         let room = stream(&mut rooms, "a");
         while turn(&mut outbox, &near, &mut rooms, room, &[0; 4_096]) == Progress::Done {}
-        for _ in 0..1_000 {
+        for _ in 0..=behind_max(1_024) / 4_096 {
             turn(&mut outbox, &near, &mut rooms, room, &[0; 4_096]);
         }
         assert!(outbox.is_over(1_024));
         assert_eq!(outbox.catch_up(&near, &mut rooms), Progress::Behind);
     }
+
+    /// Two ends of a connection, ours as a client's is.
+    async fn client() -> (TcpStream, TcpStream) {
+        let (near, far) = sockets().await;
+        SockRef::from(&near).set_send_buffer_size(200 * 1024).unwrap();
+        // Or what is on its way could fill that, and leave no room for last words.
+        SockRef::from(&far).set_recv_buffer_size(64 * 1024).unwrap();
+        tcp::limit_unsent(&near);
+        (near, far)
+    }
+
     #[tokio::test]
-    async fn many_small_answers_wait_in_one_stretch() {
-        let (near, _far) = pair().await;
-        let mut outbox = Outbox::default();
-        outbox.own().resize(16 << 20, 0);
-        assert_eq!(outbox.flush(&near), Progress::Blocked);
-        for _ in 0..1_000 {
-            outbox.own().extend_from_slice(&[0x8a, 0]);
-            outbox.flush(&near);
+    async fn who_is_cut_off_gets_whole_frames_and_then_the_last_word() {
+        for read_before in [0, 300_000] {
+            let (near, far) = client().await;
+            is_cut_off(Tcp::plain(near), far, read_before).await;
+            let (near, far) = client().await;
+            let (near, far) = tcp::tests::encrypted(near, far).await;
+            is_cut_off(near, far, read_before).await;
         }
-        assert_eq!(outbox.backlog.as_ref().unwrap().segments.len(), 1);
-        assert_eq!(outbox.take_sent() + outbox.behind() as u64, (16 << 20) + 2_000);
+    }
+
+    async fn is_cut_off(near: Tcp, mut far: impl AsyncRead + Unpin, read_before: usize) {
+        let (mut outbox, mut rooms) = (Outbox::default(), Rooms::new(usize::MAX / 4));
+        let (room, mut one, mut got) = (stream(&mut rooms, "a"), Vec::new(), Vec::new());
+        frame::put_text(&mut one, &[&[b'x'; 997]]);
+        turn(&mut outbox, &near, &mut rooms, room, &one.repeat(10_000));
+        while got.len() < read_before {
+            far.read_buf(&mut got).await.unwrap();
+            assert_eq!(outbox.catch_up(&near, &mut rooms), Progress::Blocked);
+        }
+        assert!(outbox.cut(&near, &mut rooms));
+        outbox.own().extend_from_slice(b"bye");
+        outbox.finish(&near, &mut rooms);
+        near.shut_down_write();
+        far.read_to_end(&mut got).await.unwrap();
+        let frames = got.strip_suffix(b"bye").expect("no last word");
+        assert!(frames.chunks(one.len()).all(|frame| frame == one), "a frame is torn");
+        assert!(frames.len() < 10_000 * one.len(), "nothing was cut");
+    }
+
+    #[tokio::test]
+    async fn what_waits_at_an_orderly_end_is_left_to_the_kernel() {
+        let (near, mut far) = client().await;
+        let (near, mut outbox, mut rooms) = (Tcp::plain(near), Outbox::default(), Rooms::new(usize::MAX / 4));
+        let (room, mut said) = (stream(&mut rooms, "a"), 0);
+        while outbox.behind() < 50_000 {
+            turn(&mut outbox, &near, &mut rooms, room, &[0; 4_096]);
+            said += 4_096;
+        }
+        outbox.finish(&near, &mut rooms);
+        near.shut_down_write();
+        assert_eq!(far.read_to_end(&mut Vec::new()).await.unwrap(), said);
     }
 
     #[tokio::test]

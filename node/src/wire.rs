@@ -8,7 +8,8 @@
 
 use std::{cell::Cell, io, rc::Rc};
 
-use protocol::engine::frame;
+use bytes::Bytes;
+use protocol::engine::{frame, session::CloseReason};
 use tokio::sync::Notify;
 
 use crate::{
@@ -126,37 +127,38 @@ impl Wire {
     }
 
     /// Writes its own frames.
-    pub(crate) fn flush(&mut self, behind_max: usize, tally: &mut Tally) -> Next {
+    pub(crate) fn flush(&mut self, queue_bytes: usize, tally: &mut Tally) -> Next {
         let progress = self.outbox.flush(&self.line.tcp);
-        self.settle(progress, behind_max, tally)
+        self.settle(progress, queue_bytes, tally)
     }
 
     /// Writes frames that others may get too, behind its own.
-    pub(crate) fn write_own(&mut self, frames: &[u8], behind_max: usize, tally: &mut Tally) -> Next {
+    pub(crate) fn write_shared(&mut self, frames: &Bytes, queue_bytes: usize, tally: &mut Tally) -> Next {
         tally.writes += u64::from(!self.lags);
-        let progress = self.outbox.write_own(&self.line.tcp, frames);
-        self.settle(progress, behind_max, tally)
+        let progress = self.outbox.write_shared(&self.line.tcp, frames);
+        self.settle(progress, queue_bytes, tally)
     }
 
     /// Writes a stream's turn (`turn` stands in its log from `start` on).
     ///
     /// The flag says whether a cursor into the log was made: the log must then be kept (`Rooms::give_back`).
+    #[inline]
     pub(crate) fn write_turn(
         &mut self,
         (stream, start, turn): (StreamId, u64, &[u8]),
-        behind_max: usize,
+        queue_bytes: usize,
         tally: &mut Tally,
     ) -> (Next, bool) {
         tally.writes += u64::from(!self.lags);
         let (progress, cursor) = self.outbox.write_turn(&self.line.tcp, stream, start, turn);
-        (self.settle(progress, behind_max, tally), cursor)
+        (self.settle(progress, queue_bytes, tally), cursor)
     }
 
     /// Catches up as far as the kernel lets it.
-    pub(crate) fn catch_up(&mut self, rooms: &mut Rooms, behind_max: usize, tally: &mut Tally) -> Next {
+    pub(crate) fn catch_up(&mut self, rooms: &mut Rooms, queue_bytes: usize, tally: &mut Tally) -> Next {
         tally.writes += 1;
         let progress = self.outbox.catch_up(&self.line.tcp, rooms);
-        self.settle(progress, behind_max, tally)
+        self.settle(progress, queue_bytes, tally)
     }
 
     /// Bytes that wait in it.
@@ -164,32 +166,46 @@ impl Wire {
         self.outbox.behind()
     }
 
-    /// Says goodbye, with a code and a word if there is something to tell, and ends it.
-    pub(crate) fn close(mut self, why: Option<(u16, &str)>, rooms: &mut Rooms, tally: &mut Tally) {
-        match why {
-            Some((code, why)) => frame::put_close(self.own(), code, why),
-            None => self.own().extend_from_slice(&[0x88, 0]),
+    /// To be asked once a second: whether it has been beyond `queue_bytes` for too long without catching up.
+    pub(crate) fn stays_behind(&mut self, queue_bytes: usize) -> bool {
+        self.outbox.stays_behind(queue_bytes)
+    }
+
+    /// Says goodbye, with a code and the reason if there is something to tell, and ends it. Whoever does not read loses what waits:
+    /// it would only move into the kernel, and stand before the reason.
+    pub(crate) fn close(
+        mut self,
+        code: Option<u16>,
+        reason: Option<CloseReason>,
+        rooms: &mut Rooms,
+        tally: &mut Tally,
+    ) {
+        let reads = !matches!(reason, Some(CloseReason::SlowConsumer | CloseReason::PingTimeout));
+        if reads || self.outbox.cut(&self.line.tcp, rooms) {
+            match code {
+                Some(code) => frame::put_close(self.own(), code, reason.map_or("", CloseReason::as_str)),
+                None => self.own().extend_from_slice(&[0x88, 0]),
+            }
         }
         self.end(rooms, tally);
     }
 
     /// Ends it: what the kernel takes now still leaves, the rest is given up. The peer is told that nothing follows.
     pub(crate) fn end(mut self, rooms: &mut Rooms, tally: &mut Tally) {
-        let _ = self.outbox.flush(&self.line.tcp);
+        self.outbox.finish(&self.line.tcp, rooms);
         tally.bytes_sent += self.outbox.take_sent();
         tally.lagging -= i64::from(self.lags);
         self.line.tcp.shut_down_write();
-        self.outbox.abandon(rooms);
     }
 
-    fn settle(&mut self, progress: Progress, behind_max: usize, tally: &mut Tally) -> Next {
+    fn settle(&mut self, progress: Progress, queue_bytes: usize, tally: &mut Tally) -> Next {
         tally.bytes_sent += self.outbox.take_sent();
         let lagged = std::mem::replace(&mut self.lags, self.outbox.is_lagging());
         tally.lagging += i64::from(self.lags) - i64::from(lagged);
         match progress {
             Progress::Broken => Next::Lost,
             Progress::Behind => Next::Behind,
-            Progress::Blocked if self.outbox.is_over(behind_max) => Next::Behind,
+            Progress::Blocked if self.outbox.is_over(queue_bytes) => Next::Behind,
             Progress::Blocked if !lagged => Next::Await(self.line.clone()),
             Progress::Blocked | Progress::Done => Next::Nothing,
         }

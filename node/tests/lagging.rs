@@ -160,6 +160,31 @@ fn who_never_reads_is_cut_off_and_counted() {
     node.stop().unwrap();
 }
 
+/// Bytes that the kernel holds for the node's clients.
+fn in_the_kernel(node: &Node) -> u32 {
+    let sockets = procfs::net::tcp().unwrap();
+    sockets.iter().filter(|socket| socket.local_address == node.clients).map(|socket| socket.tx_queue).sum()
+}
+
+#[test]
+fn a_burst_waits_in_the_room_and_not_in_the_kernel_and_only_who_does_not_catch_up_is_cut_off_and_told() {
+    const BURST: usize = 128;
+    let node = Node::start_with(&[("STARLING_LIMITS__QUEUE_BYTES", "256KiB")]);
+    let mut publisher = Client::connect(&node, Parser::Json);
+    let [mut late, mut stalled] = [(); 2].map(|()| Client::join(&node, Parser::Json));
+    (0..BURST).for_each(|n| publisher.publish(n));
+    let held = in_the_kernel(&node);
+    assert!((1..2 * 128 * 1024).contains(&held), "the kernel holds {held} bytes for two members");
+    (0..BURST).for_each(|n| late.expect_event(n));
+    std::thread::sleep(std::time::Duration::from_secs(4));
+    until("the end of a laggard", || metric(&node, "starling_slow_consumers_closed_total") == 1.0);
+    let last = std::iter::repeat_with(|| stalled.socket.next()).find(|frame| !matches!(frame, Frame::Text(_)));
+    assert!(matches!(last, Some(Frame::Close(Some(1008)))), "{last:?}");
+    publisher.publish(BURST);
+    late.expect_event(BURST);
+    node.stop().unwrap();
+}
+
 /// How often something volatile was left out.
 fn left_out(node: &Node) -> f64 {
     metric(node, r#"starling_dropped_total{reason="volatile"}"#)

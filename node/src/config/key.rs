@@ -213,7 +213,7 @@ keys! {
         limits.connect_bytes: "What a connection may send before it joined a namespace.";
         limits.fragments: "WebSocket frames that one message may come in.";
         limits.assembly_timeout: "How long the next attachment of a message, or the rest of its bytes, may take.";
-        limits.queue_bytes: "Bytes that may wait for one connection before it is closed as a slow consumer.";
+        limits.queue_bytes: "Bytes that may wait for one connection; beyond them it has to catch up, or is closed as a slow consumer.";
         limits.lag_timeout: "How long a connection may take nothing of what waits for it before it is closed as a slow consumer.";
         limits.headers: "Lines of one block of HTTP request headers.";
         limits.header_bytes: "Largest block of HTTP request headers.";

@@ -44,7 +44,7 @@ pub struct Limits {
     pub fragments: usize,
     /// How long the next attachment of a message, or the rest of it, may take.
     pub assembly_timeout: Duration,
-    /// Bytes that may wait for one connection before it is closed as a slow consumer.
+    /// Bytes that may wait for one connection; beyond them it has to catch up, or is closed as a slow consumer.
     pub queue_bytes: Size,
     /// How long a connection may take nothing of what waits for it.
     pub lag_timeout: Duration,

@@ -9,6 +9,7 @@ use std::{
 
 use mesh::{View, slot::Census};
 use prometheus_client::metrics::gauge::Gauge;
+use protocol::engine::session::CloseReason;
 
 use super::Gateway;
 use crate::{clock, metrics::SlotRole};
@@ -84,12 +85,19 @@ impl Gateway {
         }
     }
 
-    /// How much waits for each client that lags. While none does, nobody is looked at.
-    fn look_at_queues(&self) {
+    /// How much waits for each client that lags, and who does not catch up. While none lags, nobody is looked at.
+    fn look_at_queues(&mut self) {
         let metrics = &self.context.metrics;
-        if metrics.lagging_members.get() > 0 {
-            let wires = self.connections.iter().filter_map(|(_, connection)| connection.wire.as_ref());
-            wires.filter(|wire| wire.lags()).for_each(|wire| metrics.send_queue_bytes.observe(wire.behind()));
+        if metrics.lagging_members.get() == 0 {
+            return;
+        }
+        let queue_bytes = self.settings.config.limits.queue_bytes.bytes();
+        for (key, connection) in self.connections.iter_mut() {
+            let Some(wire) = connection.wire.as_mut().filter(|wire| wire.lags()) else { continue };
+            metrics.send_queue_bytes.observe(wire.behind());
+            if wire.stays_behind(queue_bytes) {
+                self.broken.push((key, CloseReason::SlowConsumer));
+            }
         }
     }
 }

@@ -109,10 +109,10 @@ impl Gateway {
         let Serving { id, log, skips, polled, new_cursors } = serving;
         let Some(connection) = self.connections.get_mut(member) else { return };
         let Some(bytes) = log.get(given..log.end()) else { return };
-        let queue_bytes_max = self.settings.config.limits.queue_bytes.bytes();
+        let queue_bytes = self.settings.config.limits.queue_bytes.bytes();
         let skipped = if skips.is_empty() { None } else { skips.get(&member) };
         if let (None, Some(wire)) = (skipped, connection.direct()) {
-            let (next, cursor) = wire.write_turn((*id, given, bytes), queue_bytes_max, &mut self.tally);
+            let (next, cursor) = wire.write_turn((*id, given, bytes), queue_bytes, &mut self.tally);
             *new_cursors += usize::from(cursor);
             return follow(member, next, &mut self.tasks, &mut self.broken);
         }
@@ -128,7 +128,7 @@ impl Gateway {
             for (_, message) in messages.filter(|(at, _)| !skipped.iter().any(|bytes| bytes.contains(at))) {
                 connection.session.send(message.clone());
             }
-            if connection.session.buffered_bytes() > queue_bytes_max + READ_BYTES_MAX {
+            if connection.session.buffered_bytes() > queue_bytes + READ_BYTES_MAX {
                 self.broken.push((member, CloseReason::SlowConsumer));
             }
         }
@@ -193,23 +193,23 @@ impl Gateway {
 
     /// Writes what waits for one connection now, or notes that it lags.
     pub(super) fn flush_connection(&mut self, key: ConnKey) {
-        let queue_bytes_max = self.settings.config.limits.queue_bytes.bytes();
+        let queue_bytes = self.settings.config.limits.queue_bytes.bytes();
         if let Some(wire) = self.connections.get_mut(key).and_then(|connection| connection.wire.as_mut()) {
-            let next = wire.flush(queue_bytes_max, &mut self.tally);
+            let next = wire.flush(queue_bytes, &mut self.tally);
             follow(key, next, &mut self.tasks, &mut self.broken);
         }
     }
 
     /// The kernel takes bytes of this WebSocket again; whether it still lags.
     pub(crate) fn handle_writable(&mut self, key: ConnKey, line: &Rc<Line>) -> bool {
-        let queue_bytes_max = self.settings.config.limits.queue_bytes.bytes();
+        let queue_bytes = self.settings.config.limits.queue_bytes.bytes();
         let Some(wire) = self.connections.get_mut(key).and_then(|connection| connection.wire.as_mut()) else {
             return false;
         };
         if !wire.is(line) {
             return false;
         }
-        let next = wire.catch_up(&mut self.rooms, queue_bytes_max, &mut self.tally);
+        let next = wire.catch_up(&mut self.rooms, queue_bytes, &mut self.tally);
         let go_on = matches!(next, Next::Nothing) && wire.lags();
         follow(key, next, &mut self.tasks, &mut self.broken);
         go_on

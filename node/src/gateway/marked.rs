@@ -53,7 +53,7 @@ impl Gateway {
         let Some(room) = self.rooms.get(id) else { return };
         let positions = room.marked().any(|(_, positions)| positions).then_some(&*self.context);
         let said: Vec<Said<'_>> = turn.iter().map(|spoken| Said::new(&room.key, spoken, positions)).collect();
-        let queue_bytes_max = self.settings.config.limits.queue_bytes.bytes();
+        let queue_bytes = self.settings.config.limits.queue_bytes.bytes();
         let (namespace, mut made) = (room.key.namespace(), Made::default());
         for (key, positions) in room.marked() {
             let Some(connection) = self.connections.get_mut(key) else { continue };
@@ -71,14 +71,14 @@ impl Gateway {
             }
             self.tally.deliveries += (said.len() - skipped.len()) as u64;
             if let Some(wire) = connection.direct() {
-                let next = wire.write_own(&frames, queue_bytes_max, &mut self.tally);
+                let next = wire.write_shared(&frames, queue_bytes, &mut self.tally);
                 follow(key, next, &mut self.tasks, &mut self.broken);
                 continue;
             }
             if let Err(error) = connection.send_frames(&frames) {
                 tracing::warn!(%error, "left out messages that their member could not have read");
             }
-            if connection.session.buffered_bytes() > queue_bytes_max + READ_BYTES_MAX {
+            if connection.session.buffered_bytes() > queue_bytes + READ_BYTES_MAX {
                 self.broken.push((key, CloseReason::SlowConsumer));
             }
             if !std::mem::replace(&mut connection.dirty, true) {

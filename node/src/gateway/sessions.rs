@@ -149,7 +149,7 @@ impl Gateway {
         });
         let Some((key, connection)) = taken else {
             self.context.metrics.upgrades.of(metrics::UpgradeResult::Refused).inc();
-            return wire.close(None, &mut self.rooms, &mut self.tally);
+            return wire.close(None, None, &mut self.rooms, &mut self.tally);
         };
         self.tasks.push(Task::ReadWebSocket { key, line: wire.line().clone(), rest });
         connection.upgrade_by = Some(now + self.settings.session.upgrade_timeout);
@@ -266,8 +266,7 @@ impl Gateway {
     fn close_websocket(&mut self, key: ConnKey, code: Option<u16>, now: Instant) {
         let Some(connection) = self.connections.get_mut(key) else { return };
         let Some(wire) = connection.wire.take() else { return };
-        let why = connection.session.closed_for().map_or("", CloseReason::as_str);
-        wire.close(code.map(|code| (code, why)), &mut self.rooms, &mut self.tally);
+        wire.close(code, connection.session.closed_for(), &mut self.rooms, &mut self.tally);
         if connection.polls() {
             let late = connection.upgrade_by.is_some_and(|by| by <= now);
             let result = if late { metrics::UpgradeResult::TimedOut } else { metrics::UpgradeResult::Abandoned };

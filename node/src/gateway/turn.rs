@@ -10,7 +10,7 @@ use mesh::{NodeId, SendError, slot::Output};
 use persistence::Query;
 
 use super::{Gateway, Task, fanout::TURN_MEMBERS, reply, store::record};
-use crate::{clock, message::Message, metrics::DropReason};
+use crate::{clock, message::Message, metrics::DropReason, outbox::behind_max};
 
 /// Bytes of history one answer may hold. As JSON it stays below what a polling session may have waiting (4 MiB).
 pub(super) const READ_BYTES_MAX: usize = 2 * 1024 * 1024;
@@ -62,7 +62,7 @@ impl Gateway {
     fn renew_settings(&mut self) {
         let current = self.context.settings();
         if !Arc::ptr_eq(&current, &self.settings) {
-            self.rooms.set_log_bytes_max(current.config.limits.queue_bytes.bytes());
+            self.rooms.set_log_bytes_max(behind_max(current.config.limits.queue_bytes.bytes()));
             self.settings = current.clone();
         }
     }

@@ -32,6 +32,7 @@ use crate::{
     metrics::RejectReason,
     shard::Shard,
     tls::Tls,
+    transport::tcp::limit_unsent,
 };
 
 /// Pause after the system refused a connection, so that the loop does not spin while descriptors are short.
@@ -203,6 +204,7 @@ fn patience(context: &Context) -> Duration {
 /// what is written to it for as long as `patience`, an answer or a WebSocket, is ended by the kernel.
 fn prepare(tcp: &TcpStream, patience: Duration) {
     let _ = tcp.set_nodelay(true);
+    limit_unsent(tcp);
     let _ = SockRef::from(tcp).set_tcp_user_timeout(Some(patience));
 }
 

@@ -20,6 +20,15 @@ use socket2::SockRef;
 use tokio::net::{TcpStream, UnixStream};
 use tokio_rustls::rustls::ServerConnection;
 
+/// What may wait unsent in the kernel before it begins no further segment for a client. Left alone it takes megabytes, a copy for
+/// each member that does not read, where no limit and no metric sees them. What is on its way is not counted, so a long line stays full.
+const UNSENT_BYTES: u32 = 16 * 1024;
+
+/// Keeps what a client is behind out of the kernel (`TCP_NOTSENT_LOWAT`). A socket that refuses works all the same.
+pub(crate) fn limit_unsent(socket: &TcpStream) {
+    let _ = SockRef::from(socket).set_tcp_notsent_lowat(UNSENT_BYTES);
+}
+
 /// See the module.
 #[derive(Debug)]
 pub(crate) struct Tcp {
@@ -64,11 +73,22 @@ impl Tcp {
     ///
     /// # Errors
     /// `WouldBlock` when that is nothing; any other error ends it.
+    #[inline]
     pub(crate) fn try_write(&self, bytes: &[u8]) -> io::Result<usize> {
         match &self.tls {
             None => write(&self.socket, bytes),
             Some(tls) => tls.borrow_mut().write(&self.socket, bytes),
         }
+    }
+
+    /// Of the bytes that were not written, so many will leave whatever is offered next.
+    pub(crate) fn encrypted_ahead(&self) -> usize {
+        self.tls.as_ref().map_or(0, |tls| tls.borrow().encrypted)
+    }
+
+    /// Undoes [`limit_unsent`], for last words: nobody will be there to offer them again.
+    pub(crate) fn allow_unsent(&self) {
+        let _ = SockRef::from(&self.socket).set_tcp_notsent_lowat(i32::MAX.unsigned_abs());
     }
 
     /// Reads what is there; 0 is the end.
@@ -119,6 +139,7 @@ impl Tcp {
 
 /// Asks the kernel itself: the runtime's record of what a socket takes is another piece of memory for each of thousands of
 /// members. It learns that the socket is full, or nobody could wait for it.
+#[inline]
 fn write(socket: &TcpStream, bytes: &[u8]) -> io::Result<usize> {
     match rustix::net::send(socket, bytes, SendFlags::NOSIGNAL) {
         Err(Errno::AGAIN) => socket.try_write(bytes),
@@ -214,11 +235,15 @@ impl Read for Kernel<'_> {
 
 impl Write for Kernel<'_> {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
-        self.0.try_write(bytes)
+        write(self.0, bytes)
     }
 
     fn write_vectored(&mut self, bytes: &[IoSlice<'_>]) -> io::Result<usize> {
-        self.0.try_write_vectored(bytes)
+        // As `write`: after `allow_unsent` the runtime's record is out of date.
+        match SockRef::from(self.0).send_vectored(bytes) {
+            Err(error) if error.kind() == io::ErrorKind::WouldBlock => self.0.try_write_vectored(bytes),
+            sent => sent,
+        }
     }
 
     fn flush(&mut self) -> io::Result<()> {
