@@ -4,7 +4,7 @@
 //! driver and its pinned packages live in `xtask/autobahn`; the server is ended whatever comes of the run.
 
 use crate::server::{self, Server};
-use crate::{install, run};
+use crate::{install, run, steps};
 use anyhow::Result;
 use clap::Args;
 
@@ -19,7 +19,7 @@ pub(crate) struct Options {
 pub(crate) fn command(options: &Options) -> Result<bool> {
     let folder = run::root().join("xtask/autobahn");
     let python = install::environment("autobahn", &folder.join("requirements.txt"))?;
-    run::check(&mut run::cargo(&["build", "--locked", "--package", "node", "--example", "echo"]))?;
+    steps::build()?;
     let port = server::free_port()?;
     let mut echo = run::command(run::target().join("debug/examples/echo"));
     let _server = Server::start(echo.args(["--engine", "--large", &port.to_string()]), port)?;

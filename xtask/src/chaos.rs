@@ -32,11 +32,11 @@ pub(crate) struct Options {
 /// Builds and runs; true when every promise held.
 pub(crate) fn command(options: &Options) -> Result<bool> {
     install::npm()?;
-    let mut build = vec!["build", "--locked", "-p", "node", "-p", "chaos", "--bins"];
-    if !options.debug {
-        build.push("--release");
+    if options.debug {
+        steps::build()?;
+    } else {
+        run::check(&mut run::cargo(&["build", "--release", "--locked", "-p", "node", "-p", "chaos", "--bins"]))?;
     }
-    run::check(&mut run::cargo(&build))?;
     let built = run::target().join(if options.debug { "debug" } else { "release" });
     let binary = options.binary.clone().unwrap_or_else(|| built.join("starling"));
     let dir = options.dir.clone().unwrap_or_else(|| run::target().join("chaos"));
@@ -53,7 +53,7 @@ pub(crate) fn command(options: &Options) -> Result<bool> {
 /// restart, sessions that outlive their node. Counted in rounds.
 pub(crate) fn short() -> Result<Count> {
     install::npm()?;
-    run::check(&mut run::cargo(&["build", "--locked", "-p", "node", "-p", "chaos", "--bins"]))?;
+    steps::build()?;
     let mut sum = Count::default();
     for arguments in SHORT {
         sum += rounds(run::command(steps::binaries().join("chaos")).args(arguments.iter()), arguments[0])?;

@@ -57,8 +57,11 @@ pub(crate) fn short() -> Result<Count> {
 fn prepare(options: &Options) -> Result<Option<Command>> {
     let verb = options.localset[0].as_str();
     let release = verb == "trial" && !options.debug;
-    let mut build = run::cargo(&["build", "--locked", "-p", "localset"]);
-    run::check(if release { build.arg("--release") } else { &mut build })?;
+    if release {
+        run::check(&mut run::cargo(&["build", "--release", "--locked", "-p", "localset"]))?;
+    } else {
+        steps::build()?;
+    }
     let program = run::target().join(if release { "release" } else { "debug" }).join("localset");
     if install::is_root() {
         install::name_spaces()?;
@@ -117,6 +120,6 @@ fn server(options: &Options, release: bool) -> Result<PathBuf> {
     if release {
         return crate::image::build();
     }
-    run::check(&mut run::cargo(&["build", "--locked", "-p", "node", "--bin", "starling"]))?;
+    steps::build()?;
     Ok(steps::binaries().join("starling"))
 }

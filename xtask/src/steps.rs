@@ -139,18 +139,10 @@ fn doctest() -> Result<Count> {
     counted(&run::tee(&mut run::cargo(&["test", "--locked", "--workspace", "--doc"]))?, counts::libtest)
 }
 
-/// The same profile as the tests, so that nothing is compiled twice: the suites judge behaviour, `cargo xtask bench` speed.
-fn build() -> Result<Count> {
-    run::check(&mut run::cargo(&[
-        "build",
-        "--locked",
-        "--package",
-        "node",
-        "--package",
-        "loadtest",
-        "--bins",
-        "--examples",
-    ]))?;
+/// The same profile and packages as the tests, so that nothing is compiled twice: fewer packages ask for other features of what they
+/// share. The suites judge behaviour, `cargo xtask bench` speed.
+pub(crate) fn build() -> Result<Count> {
+    run::check(&mut run::cargo(&["build", "--locked", "--workspace", "--bins", "--examples"]))?;
     Ok(Count::ONE)
 }
 
