@@ -102,7 +102,7 @@ impl Outbox {
     /// Writes a stream's turn (`turn` stands in its log from `start` on), or notes that this connection is behind.
     ///
     /// The flag says whether a cursor into the log was made: the log must then be kept (`Rooms::release` ends it).
-    #[inline]
+    #[inline(always)]
     pub(crate) fn write_turn(&mut self, tcp: &Tcp, stream: StreamId, start: u64, turn: &[u8]) -> (Progress, bool) {
         let mut cursor = false;
         let progress = self.offer(tcp, turn, |lag, written| {
@@ -112,7 +112,7 @@ impl Outbox {
     }
 
     /// Writes frames behind all that was given before. If not all leave, `keep` is told how many bytes did.
-    #[inline]
+    #[inline(always)]
     fn offer(&mut self, tcp: &Tcp, frames: &[u8], keep: impl FnOnce(&mut Lag, usize)) -> Progress {
         if !self.own.is_empty()
             && let ended @ (Progress::Broken | Progress::Behind) = self.flush(tcp)
@@ -176,7 +176,7 @@ fn lost(error: &io::Error) -> Progress {
 }
 
 /// A non-blocking write, counted in `sent`; 0 when the kernel takes nothing now.
-#[inline]
+#[inline(always)]
 fn write(tcp: &Tcp, bytes: &[u8], sent: &mut u64) -> io::Result<usize> {
     match tcp.try_write(bytes) {
         Ok(written) => {

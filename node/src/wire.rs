@@ -6,7 +6,7 @@
 //! - a wire that is taken out of its connection is ended (`close`, `end`): its cursors are released and its tasks, which
 //!   hold the same `Line`, learn of it and stop.
 
-use std::{cell::Cell, io, rc::Rc};
+use std::{cell::Cell, hint::black_box, io, rc::Rc};
 
 use bytes::Bytes;
 use protocol::engine::{frame, session::CloseReason};
@@ -121,6 +121,12 @@ impl Wire {
         self.lags
     }
 
+    /// Brings what a write reads into the processor's cache.
+    pub(crate) fn warm(&self) {
+        black_box((self.is_transport, self.outbox.is_lagging()));
+        self.line.tcp.warm();
+    }
+
     /// Room for frames that only this client gets; they leave with the next `flush`.
     pub(crate) fn own(&mut self) -> &mut Vec<u8> {
         self.outbox.own()
@@ -142,7 +148,7 @@ impl Wire {
     /// Writes a stream's turn (`turn` stands in its log from `start` on).
     ///
     /// The flag says whether a cursor into the log was made: the log must then be kept (`Rooms::give_back`).
-    #[inline]
+    #[inline(always)]
     pub(crate) fn write_turn(
         &mut self,
         (stream, start, turn): (StreamId, u64, &[u8]),
@@ -198,6 +204,7 @@ impl Wire {
         self.line.tcp.shut_down_write();
     }
 
+    #[inline]
     fn settle(&mut self, progress: Progress, queue_bytes: usize, tally: &mut Tally) -> Next {
         tally.bytes_sent += self.outbox.take_sent();
         let lagged = std::mem::replace(&mut self.lags, self.outbox.is_lagging());

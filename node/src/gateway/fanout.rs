@@ -1,6 +1,6 @@
 //! The hot path: what a room said, to all of its members here, in as few writes as possible.
 //!
-//! Invariants: per member there is one look-up and one system call, nothing is allocated, queued or woken; only a member
+//! Invariants: per member there is one system call, nothing is allocated, queued or woken; only a member
 //! that lags, polls, or is left out of part of it costs more; nobody is removed while the members are walked. A turn serves a
 //! limited number of members: those of a large room who are still to come get what was said meanwhile in the same write.
 
@@ -17,6 +17,7 @@ use smallvec::SmallVec;
 
 use super::{Gateway, Task, turn::READ_BYTES_MAX};
 use crate::{
+    connection::Connection,
     key::ConnKey,
     metrics::DropReason,
     room::{Log, Room, RoomId, Rooms, Skip, StreamId},
@@ -25,6 +26,8 @@ use crate::{
 
 /// Members that are served before the thread looks for news: what they cost is what a message may wait for its room.
 pub(super) const TURN_MEMBERS: usize = 512;
+/// Members whose memory is fetched together.
+const BATCH_MEMBERS: usize = 16;
 /// A room that has more than this for members is given to all of them in one turn: while it waited, it would only get more.
 const ROUND_BYTES: u64 = 256 * 1024;
 
@@ -86,14 +89,27 @@ impl Gateway {
     fn serve_members(&mut self, id: StreamId, most: usize) -> Option<usize> {
         let mut serving = self.begin_serving(id)?;
         let mut served = 0;
-        while served < most
-            && let Some((member, given)) = self.rooms.next_member(id, serving.log.end())
-        {
-            self.serve(member, given, &mut serving);
-            served += 1;
+        let mut batch = SmallVec::<[_; BATCH_MEMBERS]>::new();
+        loop {
+            let members = std::iter::from_fn(|| self.rooms.next_member(id, serving.log.end()));
+            batch.extend(members.take(BATCH_MEMBERS.min(most - served)));
+            if batch.is_empty() {
+                break;
+            }
+            served += batch.len();
+            self.warm(&batch);
+            for (member, given) in batch.drain(..) {
+                self.serve(member, given, &mut serving);
+            }
         }
         self.rooms.give_back(id, serving.log, serving.new_cursors, served < most);
         Some(served)
+    }
+
+    /// Reads what a write to these members will. The kernel's work has pushed it out of the processor's cache since the last message;
+    /// here the misses overlap, between two system calls each is waited for alone.
+    fn warm(&self, members: &[(ConnKey, u64)]) {
+        members.iter().filter_map(|(member, _)| self.connections.get(*member)?.wire.as_ref()).for_each(Wire::warm);
     }
 
     /// Whoever begins has to give the log back. `None` if everybody has everything.
@@ -105,18 +121,31 @@ impl Gateway {
     }
 
     /// Gives a member, who was given everything up to `given`, the rest.
+    ///
+    /// It is one piece with its caller down to the system call: after that the processor predicts no return.
+    #[inline(always)]
     fn serve(&mut self, member: ConnKey, given: u64, serving: &mut Serving) {
-        let Serving { id, log, skips, polled, new_cursors } = serving;
-        let Some(connection) = self.connections.get_mut(member) else { return };
-        let Some(bytes) = log.get(given..log.end()) else { return };
-        let queue_bytes = self.settings.config.limits.queue_bytes.bytes();
-        let skipped = if skips.is_empty() { None } else { skips.get(&member) };
-        if let (None, Some(wire)) = (skipped, connection.direct()) {
+        let Serving { id, log, skips, new_cursors, .. } = serving;
+        if (skips.is_empty() || !skips.contains_key(&member))
+            && let Some(wire) = self.connections.get_mut(member).and_then(Connection::direct)
+            && let Some(bytes) = log.get(given..log.end())
+        {
+            let queue_bytes = self.settings.config.limits.queue_bytes.bytes();
             let (next, cursor) = wire.write_turn((*id, given, bytes), queue_bytes, &mut self.tally);
             *new_cursors += usize::from(cursor);
             return follow(member, next, &mut self.tasks, &mut self.broken);
         }
-        let skipped: Skipped = skipped.into_iter().flatten().filter(|skip| skip.start >= given).cloned().collect();
+        self.serve_apart(member, given, serving);
+    }
+
+    /// As `serve`, for a member that polls or must not get all of it.
+    fn serve_apart(&mut self, member: ConnKey, given: u64, serving: &mut Serving) {
+        let Serving { id, log, skips, polled, .. } = serving;
+        let Some(connection) = self.connections.get_mut(member) else { return };
+        let Some(bytes) = log.get(given..log.end()) else { return };
+        let queue_bytes = self.settings.config.limits.queue_bytes.bytes();
+        let skipped = skips.get(&member).into_iter().flatten();
+        let skipped: Skipped = skipped.filter(|skip| skip.start >= given).cloned().collect();
         self.tally.deliveries -= skipped.len() as u64;
         if let Some(wire) = connection.direct() {
             put_pieces(wire, log, given, &skipped);
@@ -217,6 +246,7 @@ impl Gateway {
 }
 
 /// Notes what has to follow a write. Connections are closed when nobody walks over members any more.
+#[inline]
 pub(super) fn follow(key: ConnKey, next: Next, tasks: &mut Vec<Task>, broken: &mut Vec<(ConnKey, CloseReason)>) {
     match next {
         Next::Nothing => {}

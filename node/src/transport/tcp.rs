@@ -9,9 +9,10 @@
 
 use std::{
     cell::RefCell,
+    hint::black_box,
     io::{self, IoSlice, Read, Write},
     net::Shutdown,
-    os::fd::OwnedFd,
+    os::fd::{AsRawFd, OwnedFd},
     task::{Context, Poll},
 };
 
@@ -69,11 +70,16 @@ impl Tcp {
         Tcp { socket, tls: Some(Box::new(RefCell::new(tls))) }
     }
 
+    /// Brings what a write reads into the processor's cache.
+    pub(crate) fn warm(&self) {
+        black_box((self.socket.as_raw_fd(), self.tls.is_some()));
+    }
+
     /// Writes what the kernel takes now.
     ///
     /// # Errors
     /// `WouldBlock` when that is nothing; any other error ends it.
-    #[inline]
+    #[inline(always)]
     pub(crate) fn try_write(&self, bytes: &[u8]) -> io::Result<usize> {
         match &self.tls {
             None => write(&self.socket, bytes),
@@ -139,7 +145,7 @@ impl Tcp {
 
 /// Asks the kernel itself: the runtime's record of what a socket takes is another piece of memory for each of thousands of
 /// members. It learns that the socket is full, or nobody could wait for it.
-#[inline]
+#[inline(always)]
 fn write(socket: &TcpStream, bytes: &[u8]) -> io::Result<usize> {
     match rustix::net::send(socket, bytes, SendFlags::NOSIGNAL) {
         Err(Errno::AGAIN) => socket.try_write(bytes),
