@@ -3,10 +3,12 @@
 //! - Every message is exactly one of: in order, skipping ahead, late (reordered), or seen before (duplicated).
 //! - The order is a rolling hash over the messages as they arrived, duplicates left out: two members of a room that saw
 //!   the same messages in the same order have the same hash.
-//! - Memory is bounded: of a gap at most [`MISSING_MAX`] messages are remembered one by one, older ones count as lost.
+//! - Memory is bounded: at most [`GAPS_MAX`] gaps are remembered, however long each is; older ones count as lost.
 
-/// How many missing messages of one publisher a member remembers; older ones are given up as lost.
-const MISSING_MAX: usize = 4096;
+use std::ops::Range;
+
+/// How many gaps in what one publisher sent a member remembers; older ones are given up as lost.
+const GAPS_MAX: usize = 4096;
 /// An odd constant with well-mixed bits for the order hash.
 const MIX: u64 = 0x9e37_79b9_7f4a_7c15;
 
@@ -34,7 +36,7 @@ pub(crate) struct Tracker {
 struct Stream {
     next: u32,
     /// Ascending.
-    missing: Vec<u32>,
+    gaps: Vec<Range<u32>>,
     forgotten: u64,
     /// Nothing has come since the member was away.
     was_away: bool,
@@ -72,9 +74,10 @@ impl Tracker {
     /// How many of the first `sent` messages of `publisher` never came, those in `refused` (ascending) not being owed.
     pub(crate) fn lost(&self, publisher: usize, sent: u32, refused: &[u32]) -> u64 {
         let Some(stream) = self.streams.get(publisher) else { return 0 };
-        let holes = stream.missing.iter().filter(|seq| refused.binary_search(seq).is_err()).count() as u64;
-        let refused_tail = refused.iter().filter(|seq| **seq >= stream.next && **seq < sent).count() as u64;
-        holes + stream.forgotten + u64::from(sent.saturating_sub(stream.next)).saturating_sub(refused_tail)
+        let refused_before = |end: u32| refused.partition_point(|seq| *seq < end);
+        let owed =
+            |gap: &Range<u32>| gap.len().saturating_sub(refused_before(gap.end) - refused_before(gap.start)) as u64;
+        stream.gaps.iter().map(owed).sum::<u64>() + stream.forgotten + owed(&(stream.next.min(sent)..sent))
     }
 }
 
@@ -86,28 +89,23 @@ impl Stream {
             return Sighting::InOrder;
         }
         if seq > self.next {
-            self.skip(seq);
+            self.gaps.push(self.next..seq);
+            self.next = seq.saturating_add(1);
+            self.forget_surplus();
             return Sighting::Ahead;
         }
-        match self.missing.binary_search(&seq) {
-            Ok(at) => {
-                self.missing.remove(at);
-                Sighting::Late
-            }
-            Err(_) => Sighting::Duplicate,
-        }
+        let at = self.gaps.partition_point(|gap| gap.end <= seq);
+        let Some(gap) = self.gaps.get(at).filter(|gap| gap.contains(&seq)) else { return Sighting::Duplicate };
+        let around = [gap.start..seq, seq + 1..gap.end];
+        self.gaps.splice(at..=at, around.into_iter().filter(|gap| !gap.is_empty()));
+        self.forget_surplus();
+        Sighting::Late
     }
 
-    /// Notes that everything from `next` up to `seq` is missing.
-    fn skip(&mut self, seq: u32) {
-        let remembered = u32::try_from(MISSING_MAX).unwrap_or(u32::MAX);
-        let first = self.next.max(seq.saturating_sub(remembered));
-        self.forgotten += u64::from(first - self.next);
-        self.missing.extend(first..seq);
-        let surplus = self.missing.len().saturating_sub(MISSING_MAX);
-        self.missing.drain(..surplus);
-        self.forgotten += surplus as u64;
-        self.next = seq.saturating_add(1);
+    fn forget_surplus(&mut self) {
+        if self.gaps.len() > GAPS_MAX {
+            self.forgotten += self.gaps.remove(0).len() as u64;
+        }
     }
 }
 
@@ -136,6 +134,20 @@ mod tests {
         assert_eq!(tracker.lost(0, 5, &[]), 2);
         assert_eq!(tracker.lost(0, 5, &[3]), 1);
         assert_eq!(tracker.lost(0, 5, &[2, 3]), 0);
+    }
+
+    #[test]
+    fn however_many_are_refused_in_a_row_none_of_them_is_lost() {
+        let (tracker, _) = seen(&[0, 100_000]);
+        let refused: Vec<u32> = (1..100_000).collect();
+        assert_eq!(tracker.lost(0, 100_001, &refused), 0);
+        assert_eq!(tracker.lost(0, 100_001, &refused[1..]), 1);
+    }
+
+    #[test]
+    fn gaps_that_are_too_many_to_remember_still_count() {
+        let (tracker, _) = seen(&(0..10_000).map(|n| 2 * n).collect::<Vec<_>>());
+        assert_eq!((tracker.streams[0].gaps.len(), tracker.lost(0, 20_000, &[])), (GAPS_MAX, 10_000));
     }
 
     #[test]
@@ -205,7 +217,7 @@ mod tests {
     #[test]
     fn a_gap_of_any_size_costs_bounded_memory_and_is_counted_whole() {
         let (tracker, _) = seen(&[0, u32::MAX]);
-        assert!(tracker.streams[0].missing.len() <= MISSING_MAX);
+        assert!(tracker.streams[0].gaps.len() <= GAPS_MAX);
         assert_eq!(tracker.lost(0, u32::MAX, &[]), u64::from(u32::MAX) - 1);
     }
 
