@@ -49,6 +49,10 @@ impl Gateway {
     /// Delivers what a room has for its marked members.
     pub(super) fn deliver_marked(&mut self, id: RoomId) {
         let turn = self.rooms.take_spoken(id);
+        // Each join and each leave asks: a thousand that go together must not walk the room a thousand times.
+        if turn.is_empty() {
+            return;
+        }
         let left_out = self.left_out(id, &turn);
         let Some(room) = self.rooms.get(id) else { return };
         let positions = room.marked().any(|(_, positions)| positions).then_some(&*self.context);
