@@ -108,6 +108,11 @@ impl Tcp {
         }
     }
 
+    /// Whether the kernel has more for TLS, whose reads end with a record however much room they are given.
+    pub(crate) fn has_ciphertext(&self) -> bool {
+        self.tls.is_some() && rustix::io::ioctl_fionread(&self.socket).is_ok_and(|bytes| bytes > 0)
+    }
+
     /// Whether a read may bring something.
     pub(crate) fn poll_read_ready(&self, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         if self.tls.as_ref().is_some_and(|tls| tls.borrow().decrypted) {
@@ -319,6 +324,22 @@ pub(crate) mod tests {
         }
         far.shutdown().await.unwrap();
         assert_eq!(read(&near, &mut buffer).await, 0);
+    }
+
+    #[tokio::test]
+    async fn a_flood_of_small_records_is_seen_although_no_read_is_full() {
+        let (near, mut far) = pair().await;
+        far.get_ref().0.set_nodelay(true).unwrap();
+        for _ in 0..20 {
+            far.write_all(&[7; 1_000]).await.unwrap();
+        }
+        let mut buffer = [0; 16 * 1024];
+        let mut got = read(&near, &mut buffer).await;
+        assert!(got < buffer.len() && near.has_ciphertext(), "{got}");
+        while got < 20_000 {
+            got += read(&near, &mut buffer).await;
+        }
+        assert!(!near.has_ciphertext());
     }
 
     #[tokio::test]

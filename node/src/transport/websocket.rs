@@ -67,7 +67,7 @@ impl Inbound {
         {
             let mut ended = pin!(line.ended());
             while heard.is_continue() {
-                if self.shard.has_heard_enough() {
+                if self.backlog.gives_way() || self.shard.has_heard_enough() {
                     yield_now().await;
                 }
                 heard = tokio::select! {
@@ -95,10 +95,14 @@ impl Inbound {
         shard.with_scratch(|scratch| match line.tcp().try_read(scratch) {
             Ok(0) => ControlFlow::Break(Some((false, None))),
             Ok(read) => {
-                let late = self.backlog.note(read == scratch.len(), clock::now);
+                let left = read == scratch.len() || line.tcp().has_ciphertext();
+                let late = self.backlog.note(left, clock::now);
                 self.parse(line, &scratch[..read], late)
             }
-            Err(error) if error.kind() == io::ErrorKind::WouldBlock => ControlFlow::Continue(()),
+            Err(error) if error.kind() == io::ErrorKind::WouldBlock => {
+                self.backlog.clear();
+                ControlFlow::Continue(())
+            }
             // It took nothing of what we wrote for as long as the kernel was told to be patient.
             Err(error) if error.kind() == io::ErrorKind::TimedOut => {
                 shard.with(|gateway| gateway.handle_stalled(self.key, line, clock::now()));
