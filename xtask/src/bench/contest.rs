@@ -1,17 +1,18 @@
 //! Who is compared in what, and one heat of it: fresh servers, the generator, and what came out.
 //!
 //! Invariants: servers live for one heat and are ended whatever happens; the generator's own report is the only source of
-//! figures, but for the time of mesh threads.
+//! figures, but for the time of mesh threads and of slices.
 
 use super::{
     mesh::Mesh,
     others::Others,
     peers::{Peer, Program, Team, on_core},
+    slices,
 };
 use crate::run;
 use anyhow::{Context, Result, bail};
 use serde_json::{Value, json};
-use std::path::Path;
+use std::{path::Path, thread::ScopedJoinHandle};
 
 /// What the generator exits with when it was too slow itself: the server may be better than its figures.
 const EXIT_INVALID: i32 = 98;
@@ -46,11 +47,22 @@ pub(super) struct Scenario {
     pub(super) shows: &'static str,
     /// For whom it says something; for everybody if nobody is named.
     pub(super) peers: &'static [&'static str],
-    /// All peers bear it at the same time, in the first round only: it is none, and takes long.
-    pub(super) together: bool,
+    pub(super) manner: Manner,
     /// Command and options of the generator.
     pub(super) load: &'static [&'static str],
     pub(super) figures: &'static [Figure],
+}
+
+/// How peers share the machine.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Manner {
+    /// One after the other.
+    Alone,
+    /// All at the same time, in the first round only: the load is none, and takes long.
+    Together,
+    /// Each for a part of every second (`slices`); [`RATE`] counts its own time only. For loads that wait for the server, and not for
+    /// latencies.
+    Sliced,
 }
 
 /// A figure: its heading, and where it is in what was measured: `/step` is the last of the generator's report, `/found`
@@ -88,6 +100,14 @@ impl Turn {
     pub(super) fn figure(&self, index: usize) -> Option<f64> {
         *self.figures.get(index)?
     }
+
+    /// With the rate of a server that ran for this part of the time.
+    fn in_own_time(mut self, scenario: &Scenario, share: f64) -> Turn {
+        if let Some(at) = scenario.figures.iter().position(|figure| figure.place == RATE.place) {
+            self.figures[at] = self.figures[at].map(|rate| rate / share);
+        }
+        self
+    }
 }
 
 impl Scenario {
@@ -121,7 +141,14 @@ pub(super) fn heat(
         for (peer, team, report) in &teams {
             threads.push(scope.spawn(move || turn(contest, scenario, peer, team, binaries, report)));
         }
-        threads.into_iter().map(|thread| thread.join().unwrap_or_else(|_| bail!("a turn panicked"))).collect()
+        let shares = if scenario.manner == Manner::Sliced {
+            let pids: Vec<Vec<String>> = teams.iter().map(|(_, team, _)| team.pids().collect()).collect();
+            slices::alternate(&pids, || threads.iter().all(ScopedJoinHandle::is_finished))?
+        } else {
+            vec![1.0; teams.len()]
+        };
+        let turns = threads.into_iter().map(|thread| thread.join().unwrap_or_else(|_| bail!("a turn panicked")));
+        turns.zip(shares).map(|(turn, share)| Ok(turn?.in_own_time(scenario, share))).collect()
     });
     drop(teams);
     let (mut turns, others_cores) = (turns?, others.cores()?);

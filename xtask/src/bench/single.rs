@@ -3,10 +3,11 @@
 //! Invariant: as short as the figures allow. A saturated server delivers a million messages in any of these times, and what
 //! differs between two turns differs between rounds, not within one.
 
-use super::contest::{CORES, CPU, Contest, Figure, LOST, P50, P99, RATE, REORDERED, Scenario};
+use super::contest::{CORES, CPU, Contest, Figure, LOST, Manner, P50, P99, RATE, REORDERED, Scenario};
 use super::peers::{self, EMIT, Peer, Program};
 
 const FLOOR: &str = "floor-write";
+const CONTROL: &str = "floor-write again";
 const SOCKET_IO: &str = "socket.io";
 const SOCKETIOXIDE: &str = "socketioxide";
 const UWEBSOCKETS: &str = "uWebSockets";
@@ -18,6 +19,7 @@ const RECOVERY: &str = "starling, recovery";
 const LAST: Figure = Figure { heading: "last member p50 ms", place: "/step/latency/last/p50_ms" };
 const MEMORY: Figure = Figure { heading: "server memory, B", place: "/step/server/rss_bytes" };
 const SATURATED: &[Figure] = &[RATE, CPU, CORES, LOST, REORDERED];
+const SLICED: &[Figure] = &[RATE, CPU, LOST, REORDERED];
 const FOUND: &[Figure] = &[
     Figure { heading: "messages/s", place: "/found/rate" },
     Figure { heading: "deliveries/s", place: "/found/deliveries_per_second" },
@@ -45,6 +47,7 @@ pub(super) static CONTEST: Contest = Contest {
         (NO_HISTORY, FLOOR),
         (NO_HISTORY, UWEBSOCKETS),
         (RECOVERY, STARLING),
+        (CONTROL, FLOOR),
     ],
     generator_core: Some("1"),
     start: peers::start,
@@ -55,18 +58,36 @@ const PEERS: &[Peer] = &[
     Peer { name: SOCKET_IO, program: Program::SocketIo, talk: EMIT, settings: &[] },
     Peer { name: SOCKETIOXIDE, program: Program::Rust("socketioxide-peer"), talk: EMIT, settings: &[] },
     Peer { name: UWEBSOCKETS, program: Program::UWebSockets, talk: EMIT, settings: &[] },
+    Peer { name: CONTROL, program: Program::Rust("floor"), talk: EMIT, settings: &[] },
     Peer { name: NATS, program: Program::Nats, talk: &["--dialect", "nats"], settings: &[] },
     Peer { name: STARLING, program: Program::Ours, talk: &[], settings: &[] },
     Peer { name: NO_HISTORY, program: Program::Ours, talk: &[], settings: &[("STARLING_STORE__HISTORY__SIZE", "0")] },
     Peer { name: RECOVERY, program: Program::Ours, talk: &["--auth", r#"{"recovery":true}"#], settings: &[] },
 ];
 
+const fn small_rooms(duration: &'static str) -> [&'static str; 12] {
+    [
+        "run",
+        "broadcast",
+        "--members",
+        "10000",
+        "--rooms",
+        "1000",
+        "--publishers",
+        "64",
+        "--outstanding",
+        "1",
+        "--duration",
+        duration,
+    ]
+}
+
 const SCENARIOS: &[Scenario] = &[
     Scenario {
         name: "S2",
         shows: "one room of 3,000 members, 10 messages a second of 128 B",
         peers: &[FLOOR, SOCKET_IO, SOCKETIOXIDE, UWEBSOCKETS, STARLING, RECOVERY],
-        together: false,
+        manner: Manner::Alone,
         load: &["run", "broadcast", "--members", "3000", "--rate", "10", "--duration", "8s"],
         figures: &[P50, P99, LAST, CPU, LOST],
     },
@@ -74,7 +95,7 @@ const SCENARIOS: &[Scenario] = &[
         name: "Limit",
         shows: "one room of 3,000 members: the highest rate with a p99 below 50 ms and nothing lost",
         peers: &[SOCKET_IO, SOCKETIOXIDE, UWEBSOCKETS, STARLING],
-        together: false,
+        manner: Manner::Alone,
         load: &["find", "broadcast", "--members", "3000", "--rate", "40", "--each", "2s", "--within", "1.2"],
         figures: FOUND,
     },
@@ -83,7 +104,7 @@ const SCENARIOS: &[Scenario] = &[
         name: "Limit, 100 ms",
         shows: "the same with a p99 below 100 ms",
         peers: &[SOCKET_IO, SOCKETIOXIDE, UWEBSOCKETS, STARLING],
-        together: false,
+        manner: Manner::Alone,
         load: &[
             "find",
             "broadcast",
@@ -104,15 +125,23 @@ const SCENARIOS: &[Scenario] = &[
         name: "S3 one outstanding",
         shows: "one room of 1,000 members, the next message when the last member has the one before",
         peers: &[FLOOR, SOCKETIOXIDE, UWEBSOCKETS, NATS, STARLING],
-        together: false,
+        manner: Manner::Alone,
         load: &["run", "broadcast", "--members", "1000", "--outstanding", "1", "--duration", "4s"],
         figures: SATURATED,
     },
     Scenario {
+        name: "S3 in slices",
+        shows: "the same, but the servers take turns within each second; the second floor shows the error of that",
+        peers: &[FLOOR, SOCKETIOXIDE, UWEBSOCKETS, CONTROL, STARLING],
+        manner: Manner::Sliced,
+        load: &["run", "broadcast", "--members", "1000", "--outstanding", "1", "--duration", "30s"],
+        figures: SLICED,
+    },
+    Scenario {
         name: "S3 sixteen outstanding",
         shows: "one room of 1,000 members, sixteen messages on the way at any time",
-        peers: &[],
-        together: false,
+        peers: &[FLOOR, SOCKET_IO, SOCKETIOXIDE, UWEBSOCKETS, NATS, STARLING, NO_HISTORY, RECOVERY],
+        manner: Manner::Alone,
         load: &["run", "broadcast", "--members", "1000", "--outstanding", "16", "--duration", "4s"],
         figures: SATURATED,
     },
@@ -120,7 +149,7 @@ const SCENARIOS: &[Scenario] = &[
         name: "burst of 100",
         shows: "one room of 1,000 members, a hundred messages on the way at any time",
         peers: &[SOCKETIOXIDE, UWEBSOCKETS, NATS, STARLING],
-        together: false,
+        manner: Manner::Alone,
         load: &["run", "broadcast", "--members", "1000", "--outstanding", "100", "--duration", "4s"],
         figures: SATURATED,
     },
@@ -128,7 +157,7 @@ const SCENARIOS: &[Scenario] = &[
         name: "burst of 400",
         shows: "one room of 1,000 members, four hundred messages on the way at any time",
         peers: &[SOCKETIOXIDE, UWEBSOCKETS, NATS, STARLING],
-        together: false,
+        manner: Manner::Alone,
         load: &["run", "broadcast", "--members", "1000", "--outstanding", "400", "--duration", "4s"],
         figures: SATURATED,
     },
@@ -136,28 +165,23 @@ const SCENARIOS: &[Scenario] = &[
         name: "S4",
         shows: "1,000 rooms of 10 members, 64 of them with a message on the way at any time",
         peers: &[FLOOR, SOCKET_IO, SOCKETIOXIDE, UWEBSOCKETS, STARLING, NO_HISTORY],
-        together: false,
-        load: &[
-            "run",
-            "broadcast",
-            "--members",
-            "10000",
-            "--rooms",
-            "1000",
-            "--publishers",
-            "64",
-            "--outstanding",
-            "1",
-            "--duration",
-            "4s",
-        ],
+        manner: Manner::Alone,
+        load: &small_rooms("4s"),
         figures: SATURATED,
+    },
+    Scenario {
+        name: "S4 in slices",
+        shows: "the same, but the servers take turns within each second",
+        peers: &[FLOOR, STARLING, NO_HISTORY],
+        manner: Manner::Sliced,
+        load: &small_rooms("30s"),
+        figures: SLICED,
     },
     Scenario {
         name: "S5",
         shows: "one room of 19,000 members, one message a second",
         peers: &[FLOOR, SOCKET_IO, SOCKETIOXIDE, UWEBSOCKETS, STARLING],
-        together: false,
+        manner: Manner::Alone,
         load: &["run", "broadcast", "--members", "19000", "--rate", "1", "--duration", "8s"],
         figures: &[P50, LAST, CPU, MEMORY, LOST],
     },
@@ -166,7 +190,7 @@ const SCENARIOS: &[Scenario] = &[
         shows: "10,000 members of 1,000 rooms who say nothing, 55 seconds; all servers at the same time, once",
         // The others send no heartbeats, or not as often.
         peers: &[SOCKET_IO, SOCKETIOXIDE, UWEBSOCKETS, STARLING],
-        together: true,
+        manner: Manner::Together,
         load: &[
             "run",
             "idle",

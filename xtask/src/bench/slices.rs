@@ -1,0 +1,82 @@
+//! Servers that take turns within each second, so that all of them meet the same machine.
+//!
+//! A virtual machine's speed changes by half from one turn to the next, which hides a difference of a twentieth. Here all servers are
+//! under load together and all but one are stopped. A generator that waits for its server rests with it.
+//!
+//! Invariants: one team runs at a time, with all of its threads; a load of whole seconds holds equally many slices of each, wherever
+//! it begins; everybody runs again in the end.
+
+use crate::clock;
+use anyhow::{Context, Result};
+use rustix::process::{Pid, Signal, kill_process};
+use std::time::Duration;
+
+/// Every team has one slice of it.
+const CYCLE: Duration = Duration::from_secs(1);
+
+/// Gives each team of processes its slices until it `is_over`; the part of the time that each has had.
+pub(super) fn alternate(teams: &[Vec<String>], is_over: impl Fn() -> bool) -> Result<Vec<f64>> {
+    let everybody = teams.concat();
+    let shares = signal(&everybody, Signal::STOP).and_then(|()| cycles(teams, is_over));
+    signal(&everybody, Signal::CONT)?;
+    shares
+}
+
+fn cycles(teams: &[Vec<String>], is_over: impl Fn() -> bool) -> Result<Vec<f64>> {
+    let slice = CYCLE / u32::try_from(teams.len())?;
+    let start = clock::now();
+    let (mut had, mut until) = (vec![Duration::ZERO; teams.len()], start);
+    while !is_over() {
+        for (team, had) in teams.iter().zip(&mut had) {
+            let began = clock::now();
+            until += slice;
+            signal(team, Signal::CONT)?;
+            std::thread::sleep(until.saturating_duration_since(clock::now()));
+            signal(team, Signal::STOP)?;
+            *had += began.elapsed();
+        }
+    }
+    let all = start.elapsed();
+    Ok(had.iter().map(|had| had.div_duration_f64(all)).collect())
+}
+
+fn signal(pids: &[String], signal: Signal) -> Result<()> {
+    for pid in pids {
+        let process = Pid::from_raw(pid.parse()?).context("0 is no process")?;
+        kill_process(process, signal).with_context(|| format!("cannot signal process {pid}"))?;
+    }
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use std::sync::atomic::{AtomicBool, Ordering};
+
+    #[test]
+    fn each_runs_while_the_other_is_stopped_and_both_afterwards() {
+        let children = [(); 2].map(|()| crate::run::command("sleep").arg("60").spawn().unwrap());
+        let teams = children.each_ref().map(|child| vec![child.id().to_string()]);
+        let stat = |pid: &str| std::fs::read_to_string(format!("/proc/{pid}/stat")).unwrap();
+        let comes = |stopped: [bool; 2]| {
+            (0..500).any(|_| {
+                std::thread::sleep(Duration::from_millis(10));
+                teams.each_ref().map(|team| stat(&team[0]).contains(") T ")) == stopped
+            })
+        };
+        let over = AtomicBool::new(false);
+        let (alternated, shares) = std::thread::scope(|scope| {
+            let shares = scope.spawn(|| alternate(&teams, || over.load(Ordering::Relaxed)));
+            let alternated = comes([false, true]) && comes([true, false]);
+            over.store(true, Ordering::Relaxed);
+            (alternated, shares.join().unwrap().unwrap())
+        });
+        let released = comes([false, false]);
+        for mut child in children {
+            child.kill().unwrap();
+            child.wait().unwrap();
+        }
+        assert!(alternated && released);
+        assert!(shares.iter().all(|share| (0.3..0.7).contains(share)), "{shares:?}");
+    }
+}
