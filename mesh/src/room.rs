@@ -27,12 +27,17 @@ impl RoomKey {
 
     /// The namespace part.
     pub fn namespace(&self) -> &str {
-        self.0.split_once('\0').map_or("", |(namespace, _)| namespace)
+        self.parts().0
     }
 
     /// The room part.
     pub fn room(&self) -> &str {
-        self.0.split_once('\0').map_or("", |(_, room)| room)
+        self.parts().1
+    }
+
+    /// Byte by byte: a namespace is over before a search has got going.
+    fn parts(&self) -> (&str, &str) {
+        self.0.bytes().position(|byte| byte == 0).map_or(("", ""), |at| (&self.0[..at], &self.0[at + 1..]))
     }
 
     /// The slot that owns this room's order.

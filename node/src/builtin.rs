@@ -149,6 +149,8 @@ impl Builtin {
         ack: &mut Option<Ack>,
         decided: Option<Decision>,
     ) -> Result<(), Unmet> {
+        // First of all: a flood is not read, and no backend is asked about it.
+        socket.check_in_time()?;
         let PublishArgs { room, event: name, args, echo, volatile, id } = read(event)?;
         if let Some(room) = &room {
             self.names.room(room).map_err(Refused::bad_request)?;

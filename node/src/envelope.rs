@@ -206,7 +206,7 @@ pub(crate) fn member_notice(room: &RoomKey, event: &str, member: &str) -> Bytes 
 
 /// An answer's array around its one object.
 pub(crate) fn answer(object: &str, attachments: Vec<Bytes>) -> Args {
-    Args { json: ByteString::from(format!("[{object}]")), attachments }
+    Args { json: ByteString::from(["[", object, "]"].concat()), attachments }
 }
 
 #[cfg(test)]

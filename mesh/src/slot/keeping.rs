@@ -4,7 +4,7 @@
 //! term in which it was given; acks and what was shown are said once at the end of a turn, however many frames they are for;
 //! the replica gives to its store what was shown, never the tail.
 
-use std::{sync::Arc, time::Instant};
+use std::{cell::LazyCell, sync::Arc, time::Instant};
 
 use bytes::Bytes;
 
@@ -209,7 +209,7 @@ impl Slots {
             && let Some(tailed) = book.show_next(upto, &limits, now_ms)
         {
             shown = true;
-            let bytes = if tailed.keep.is_empty() { tailed.frame.encode() } else { plain(&tailed.keep) };
+            let bytes = || if tailed.keep.is_empty() { tailed.frame.encode() } else { plain(&tailed.keep) };
             self.hand_out(number, &tailed.frame, bytes);
             for waiter in tailed.waiting {
                 let stamp = Stamp { lineage: tailed.frame.lineage, n: tailed.frame.n };
@@ -232,8 +232,10 @@ impl Slots {
         }
     }
 
-    /// Gives a frame that was shown to the store, to the interested nodes and to this node's shards with members.
-    pub(super) fn hand_out(&mut self, number: u16, frame: &Arc<Frame>, bytes: Bytes) {
+    /// Gives a frame that was shown to the store, to the interested nodes and to this node's shards with members. Its `bytes` are
+    /// made if somebody needs them.
+    pub(super) fn hand_out(&mut self, number: u16, frame: &Arc<Frame>, bytes: impl FnOnce() -> Bytes) {
+        let bytes = LazyCell::new(bytes);
         let Some(Slot::Owner(book)) = self.slots.get(&number) else { return };
         let (nodes, shards, delivered) = book
             .rooms
@@ -243,7 +245,7 @@ impl Slots {
             self.send(node, number, bytes.clone());
         }
         if self.config.limits.kept(&frame.room).size > 0 {
-            self.outputs.push_back(Output::Append { frame: frame.clone(), bytes });
+            self.outputs.push_back(Output::Append { frame: frame.clone(), bytes: bytes.clone() });
         }
         if frame.n > delivered {
             self.deliver(shards, frame);

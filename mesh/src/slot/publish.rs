@@ -164,8 +164,7 @@ impl Slots {
     ) -> Option<Result<Stamp, Refusal>> {
         match verdict {
             Verdict::Release(frame, stamp) => {
-                let bytes = frame.encode();
-                self.hand_out(number, &frame, bytes);
+                self.hand_out(number, &frame, || frame.encode());
                 Some(Ok(stamp))
             }
             Verdict::Kept(stamp) => {

@@ -44,6 +44,11 @@ impl Gateway {
         self.late = late;
     }
 
+    /// Refuses what is said now if it has waited for too long.
+    pub(crate) fn check_in_time(&self) -> Result<(), Refused> {
+        if self.late { Err(Refusal::BUSY.into()) } else { Ok(()) }
+    }
+
     /// Bytes that a body of this session may have.
     pub(super) fn body_max(&self, sid: &Sid) -> usize {
         self.sids.get(sid).map_or(self.settings.session.max_payload, |key| self.message_max(*key))

@@ -27,6 +27,9 @@ use crate::{
     names::Names,
 };
 
+/// So many rooms of a socket are compared by name sooner than a key is made and looked up.
+const FEW_ROOMS: usize = 4;
+
 impl Gateway {
     /// Publishes; the token of the question.
     pub(crate) fn publish(&mut self, asker: &Asker, publish: Publish, now: Instant) -> u64 {
@@ -148,8 +151,11 @@ impl Gateway {
 
     /// Whether a socket is in a room.
     pub(crate) fn is_in(&self, asker: &Asker, room: &str) -> bool {
-        let id = self.rooms.find(&RoomKey::new(&asker.namespace, room));
-        id.is_some_and(|id| self.socket_of(asker).is_some_and(|socket| socket.rooms.contains(&id)))
+        let ids = self.socket_of(asker).map_or(&[][..], |socket| &socket.rooms);
+        if ids.len() <= FEW_ROOMS {
+            return ids.iter().filter_map(|id| self.rooms.get(*id)).any(|own| own.key.room() == room);
+        }
+        self.rooms.find(&RoomKey::new(&asker.namespace, room)).is_some_and(|id| ids.contains(&id))
     }
 
     /// What names have to be like.
@@ -177,8 +183,8 @@ impl Gateway {
 
     /// Why a question of this weight is refused now, if it is; `shard` is the one that new work would burden.
     pub(super) fn refusal(&self, key: ConnKey, weight: usize, shard: Option<u8>) -> Option<Refused> {
-        if self.late {
-            return Some(Refusal::BUSY.into());
+        if let Err(why) = self.check_in_time() {
+            return Some(why);
         }
         if self.open.get(&payer(key, weight)).copied().unwrap_or(0) + weight > OPEN_MAX {
             // Reads are dear, and whoever asks for many at once asks for too much. Anything else is answered at once, unless

@@ -39,8 +39,8 @@ impl<'a> Event<'a> {
     /// # Errors
     /// There is none, or it is something else; the text is for the client.
     pub fn first<T: Deserialize<'a>>(&self) -> Result<T, ReadError> {
-        let first = self.elements().get(1).copied().ok_or(ReadError::Missing)?;
-        serde_json::from_str(first.get()).map_err(ReadError::Json)
+        let rest = self.all.behind_name().ok_or(ReadError::Missing)?;
+        T::deserialize(&mut serde_json::Deserializer::from_str(rest)).map_err(ReadError::Json)
     }
 
     /// What its placeholders point to.
@@ -132,5 +132,20 @@ impl Ack {
     /// The id of the socket that waits for the answer.
     pub fn socket(&self) -> &str {
         &self.of
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_first_argument_is_found_behind_any_name_and_before_any_other() {
+        let first = |json: &'static str| Event::new("e".into(), &Args::text(json)).first::<u32>();
+        for json in [r#"["e",7]"#, r#"[ "a,\",1" , 7 , {} ]"#, "[-1.5,7,8]"] {
+            assert_eq!(first(json).unwrap(), 7, "{json}");
+        }
+        assert!(matches!(first(r#"["e,7" ]"#), Err(ReadError::Missing)));
+        assert!(matches!(first(r#"["e","7"]"#), Err(ReadError::Json(_))));
     }
 }

@@ -269,7 +269,7 @@ impl Outcome {
             Outcome::Published(stamp) if stamp.n == 0 => envelope::answer(r#"{"ok":true}"#, Vec::new()),
             Outcome::Published(Stamp { lineage, n }) => {
                 let epoch = envelope::epoch(*lineage);
-                envelope::answer(&format!(r#"{{"ok":true,"epoch":"{epoch}","offset":{n}}}"#), Vec::new())
+                Args::text([r#"[{"ok":true,"epoch":""#, &epoch, r#"","offset":"#, &n.to_string(), "}]"].concat())
             }
             Outcome::Joined(joined) => joined.answer(parser),
             Outcome::History(history) => page(history, parser),

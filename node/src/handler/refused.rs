@@ -6,6 +6,7 @@ use std::{borrow::Cow, fmt};
 
 use mesh::wire::message::Refusal;
 use protocol::socketio::ArgsError;
+use serde::Serialize;
 use serde_json::json;
 
 use crate::metrics::RejectReason;
@@ -133,11 +134,18 @@ impl Refused {
 
     /// The object that answers an event which asked for an answer.
     pub(crate) fn answer(&self) -> String {
-        let mut body = json!({"ok": false, "code": self.code.as_str(), "message": self.message});
-        if let Some(retry_ms) = self.retry_ms {
-            body["retry_ms"] = retry_ms.into();
+        // No tree of values: a node that is flooded does little else than this.
+        #[derive(Serialize)]
+        struct Answer<'a> {
+            code: &'a str,
+            message: &'a str,
+            ok: bool,
+            #[serde(skip_serializing_if = "Option::is_none")]
+            retry_ms: Option<u32>,
         }
-        body.to_string()
+        let answer = Answer { code: self.code.as_str(), message: &self.message, ok: false, retry_ms: self.retry_ms };
+        // Strings and numbers always serialise.
+        serde_json::to_string(&answer).unwrap_or_default()
     }
 
     /// The object of a CONNECT_ERROR.

@@ -265,6 +265,11 @@ impl<'a> Socket<'a> {
         self.gateway.place_of(name).is_some() || self.gateway.by_own_name(name).is_some()
     }
 
+    /// Refuses what has waited behind its client's own flood for too long.
+    pub(crate) fn check_in_time(&self) -> Result<(), Refused> {
+        self.gateway.check_in_time()
+    }
+
     /// A room as it was named, which may be by what an old client calls its socket.
     pub(super) fn room_named(&self, room: &str) -> ByteString {
         self.gateway.by_own_name(room).unwrap_or_else(|| owned(room))

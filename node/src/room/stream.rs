@@ -23,6 +23,9 @@ use crate::key::ConnKey;
 /// Capacity that a log keeps while everybody has everything.
 const BYTES_KEPT: usize = 16 * 1024;
 
+/// So many are looked through instead of up: a round reads them anyway, and their index is out of the processor's cache.
+const FEW_MEMBERS: usize = 16;
+
 /// How a socket is in a room.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
@@ -137,6 +140,9 @@ impl Stream {
 
     /// Whether a connection is among them.
     pub(crate) fn contains(&self, member: &ConnKey) -> bool {
+        if self.members.len() <= FEW_MEMBERS {
+            return self.members().any(|other| other == member);
+        }
         self.members.contains_key(member)
     }
 

@@ -168,19 +168,24 @@ pub fn encode_event(nsp: &str, id: Option<u64>, json_array: &[&[u8]], attachment
 
 fn encode_control(kind: u8, nsp: &str, data: Option<&ByteString>) -> Encoded {
     let data = data.map_or([].as_slice(), |data| data.as_bytes().as_ref());
-    let text = join(&header(kind, 0, nsp, None), &[data]);
+    let text = text(kind, 0, nsp, None, &[data]);
     Encoded { head: Message::Text(text), attachments: Vec::new() }
 }
 
 fn encode_args(kinds: [u8; 2], nsp: &str, id: Option<u64>, array: &[&[u8]], attachments: &[Bytes]) -> Encoded {
     let kind = kinds[usize::from(!attachments.is_empty())];
-    let text = join(&header(kind, attachments.len(), nsp, id), array);
+    let text = text(kind, attachments.len(), nsp, id, array);
     Encoded { head: Message::Text(text), attachments: attachments.to_vec() }
 }
 
-/// Everything in front of the JSON.
-fn header(kind: u8, attachments: usize, nsp: &str, id: Option<u64>) -> String {
-    let mut out = String::from(char::from(kind));
+/// A packet whose JSON is the concatenation of `parts`. It is made with its exact length, so that sharing it allocates nothing more.
+fn text(kind: u8, attachments: usize, nsp: &str, id: Option<u64>, parts: &[&[u8]]) -> ByteString {
+    let digits = |number: u64| number.checked_ilog10().unwrap_or(0) as usize + 1;
+    let count = if attachments > 0 { digits(attachments as u64) + 1 } else { 0 };
+    let name = if nsp == ROOT_NAMESPACE { 0 } else { nsp.len() + 1 };
+    let json: usize = parts.iter().map(|part| part.len()).sum();
+    let mut out = String::with_capacity(1 + count + name + id.map_or(0, digits) + json);
+    out.push(char::from(kind));
     // Writing to a `String` cannot fail.
     if attachments > 0 {
         let _ = write!(out, "{attachments}-");
@@ -191,12 +196,7 @@ fn header(kind: u8, attachments: usize, nsp: &str, id: Option<u64>) -> String {
     if let Some(id) = id {
         let _ = write!(out, "{id}");
     }
-    out
-}
-
-fn join(header: &str, parts: &[&[u8]]) -> ByteString {
-    let mut out = Vec::with_capacity(header.len() + parts.iter().map(|part| part.len()).sum::<usize>());
-    out.extend_from_slice(header.as_bytes());
+    let mut out = out.into_bytes();
     for part in parts {
         out.extend_from_slice(part);
     }

@@ -80,6 +80,14 @@ impl Args {
             _ => Err(ArgsError::NotAName),
         }
     }
+
+    /// The text from the element behind the name of an event to the array's end, not looked at; `None` if the name is alone.
+    pub fn behind_name(&self) -> Option<&str> {
+        let mut cursor = json::Cursor::new(&self.json);
+        cursor.eat("[");
+        cursor.scalar();
+        cursor.eat(",").then(|| cursor.pass(usize::MAX).trim_ascii_start())
+    }
 }
 
 /// Why arguments could not be taken apart. Nothing was changed.
