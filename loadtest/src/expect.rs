@@ -162,7 +162,7 @@ const COUNTERS: [(&str, Counter); 12] = [
 
 /// What people `asked` for, after what goes without saying of a server that speaks `dialect`.
 pub(crate) fn with_implied(dialect: &Dialect, asked: Vec<Expectation>) -> Vec<Expectation> {
-    let ordered = matches!(dialect, Dialect::Room);
+    let ordered = matches!(dialect, Dialect::Room | Dialect::Unacked);
     let implied = ALWAYS.into_iter().chain(ORDERED.into_iter().filter(|_| ordered));
     let implied: Vec<Expectation> = implied.filter_map(|text| text.parse().ok()).collect();
     // Who writes `lost<10` means it instead of the stricter rule and not beside it.

@@ -87,8 +87,8 @@ pub(crate) struct Load {
     #[arg(long, value_name = "JSON")]
     #[serde(deserialize_with = "written")]
     pub(crate) auth: Option<Auth>,
-    /// `room` for Starling, `volatile` for its messages without order and history, `emit:JOIN,PUBLISH` for application
-    /// events of any Socket.IO server, `nats` for subjects of a nats server [room].
+    /// `room` for Starling, `volatile` for its messages without order and history, `unacked` for publishes that ask for no answer,
+    /// `emit:JOIN,PUBLISH` for application events of any Socket.IO server, `nats` for subjects of a nats server [room].
     #[arg(long)]
     #[serde(deserialize_with = "written")]
     pub(crate) dialect: Option<Dialect>,

@@ -15,6 +15,8 @@ pub(crate) enum Dialect {
     Room,
     /// The same with `volatile: true`: what is published has no place and no order.
     Volatile,
+    /// As `Room`, but a publish asks for no answer, as those to other servers do not. One that is refused counts as lost.
+    Unacked,
     /// `JOIN(room)`, acked with anything, and `PUBLISH(room, payload)`, not acked.
     Emit {
         /// Name of the event that joins.
@@ -79,7 +81,7 @@ impl Dialect {
     /// Whether only Starling speaks it.
     pub(crate) fn is_ours(&self) -> bool {
         match self {
-            Dialect::Room | Dialect::Volatile => true,
+            Dialect::Room | Dialect::Volatile | Dialect::Unacked => true,
             Dialect::Emit { .. } | Dialect::Nats => false,
         }
     }
@@ -88,15 +90,19 @@ impl Dialect {
     pub(super) fn connect_packet(&self, namespace: &str) -> Vec<u8> {
         match self {
             Dialect::Nats => b"CONNECT {\"verbose\":false}\r\nPING".to_vec(),
-            Dialect::Room | Dialect::Volatile | Dialect::Emit { .. } if namespace == "/" => b"40".to_vec(),
-            Dialect::Room | Dialect::Volatile | Dialect::Emit { .. } => format!("40{namespace},").into_bytes(),
+            Dialect::Room | Dialect::Volatile | Dialect::Unacked | Dialect::Emit { .. } if namespace == "/" => {
+                b"40".to_vec()
+            }
+            Dialect::Room | Dialect::Volatile | Dialect::Unacked | Dialect::Emit { .. } => {
+                format!("40{namespace},").into_bytes()
+            }
         }
     }
 
     /// The packet that joins `room`, to be answered under `id`.
     pub(super) fn join_packet(&self, namespace: &str, id: u64, wish: &Wish<'_>) -> Vec<u8> {
         let args = match self {
-            Dialect::Room | Dialect::Volatile => {
+            Dialect::Room | Dialect::Volatile | Dialect::Unacked => {
                 let mut request = serde_json::Map::from_iter([("room".to_owned(), json!(wish.room))]);
                 if wish.history > 0 {
                     request.insert("history".to_owned(), json!({"last": wish.history}));
@@ -118,7 +124,9 @@ impl Dialect {
         const HOLE: &str = "\u{0}";
         let payload = if binary { json!({"_placeholder": true, "num": 0}) } else { json!(HOLE) };
         let args = match self {
-            Dialect::Room => json!(["room:publish", {"room": room, "event": EVENT, "args": [payload]}]),
+            Dialect::Room | Dialect::Unacked => {
+                json!(["room:publish", {"room": room, "event": EVENT, "args": [payload]}])
+            }
             Dialect::Volatile => {
                 json!(["room:publish", {"room": room, "event": EVENT, "volatile": true, "args": [payload]}])
             }
@@ -136,7 +144,7 @@ impl Dialect {
             head: format!("4{}{}", if binary { "51-" } else { "2" }, prefix(namespace)).into_bytes(),
             middle: middle.as_bytes().to_vec(),
             tail: tail.as_bytes().to_vec(),
-            answered: self.is_ours(),
+            answered: matches!(self, Dialect::Room | Dialect::Volatile),
             binary,
         }
     }
@@ -145,7 +153,7 @@ impl Dialect {
     pub(crate) fn answer(&self, body: &[u8]) -> Answer {
         match self {
             Dialect::Emit { .. } | Dialect::Nats => Answer::default(),
-            Dialect::Room | Dialect::Volatile => match serde_json::from_slice::<[Body; 1]>(body) {
+            Dialect::Room | Dialect::Volatile | Dialect::Unacked => match serde_json::from_slice::<[Body; 1]>(body) {
                 Ok([body]) => Answer {
                     refusal: (!body.ok).then(|| body.code.unwrap_or_else(|| "no code".to_owned())),
                     epoch: body.epoch,
@@ -166,11 +174,14 @@ impl std::str::FromStr for Dialect {
         match emit {
             _ if text == "room" => Ok(Dialect::Room),
             _ if text == "volatile" => Ok(Dialect::Volatile),
+            _ if text == "unacked" => Ok(Dialect::Unacked),
             _ if text == "nats" => Ok(Dialect::Nats),
             Some((join, publish)) if !join.is_empty() && !publish.is_empty() => {
                 Ok(Dialect::Emit { join: join.to_owned(), publish: publish.to_owned() })
             }
-            Some(_) | None => Err(format!("`{text}` is none of `room`, `volatile`, `emit:JOIN,PUBLISH` and `nats`")),
+            Some(_) | None => {
+                Err(format!("`{text}` is none of `room`, `volatile`, `unacked`, `emit:JOIN,PUBLISH` and `nats`"))
+            }
         }
     }
 }
@@ -180,6 +191,7 @@ impl std::fmt::Display for Dialect {
         match self {
             Dialect::Room => f.write_str("room"),
             Dialect::Volatile => f.write_str("volatile"),
+            Dialect::Unacked => f.write_str("unacked"),
             Dialect::Emit { join, publish } => write!(f, "emit:{join},{publish}"),
             Dialect::Nats => f.write_str("nats"),
         }
@@ -220,6 +232,8 @@ mod tests {
             whole(&Dialect::Volatile.publish_template("/", "a", 3, false), "7", "xyz"),
             r#"427["room:publish",{"args":["xyz"],"event":"m","room":"a","volatile":true}]"#
         );
+        let unacked = "unacked".parse::<Dialect>().unwrap().publish_template("/", "a", 3, false);
+        assert!(!unacked.answered && unacked.middle.starts_with(br#"["room:publish""#));
         assert_eq!(whole(&emit().publish_template("/", "a", 3, false), "", "xyz"), r#"42["publish","a","xyz"]"#);
         assert_eq!(Dialect::Nats.join_packet("/", 0, &wish("a", 9, true)), b"SUB a 1\r\nPING");
         assert_eq!(whole(&Dialect::Nats.publish_template("/", "a", 3, true), "", "xyz"), "PUB a 3\r\nxyz");

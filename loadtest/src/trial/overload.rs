@@ -261,6 +261,8 @@ async fn recover(stage: &Stage, since_ns: u64) -> Option<u64> {
         if all_taken && seen.count > 0 && seen.p99_ms <= CALM_MS {
             return Some(passed_s());
         }
+        let (refused, taken) = (now.refused - before.refused, now.taken - before.taken);
+        eprintln!("{:>3} s after: {refused} refused, {taken} taken, p99 {:.0} ms", passed_s(), seen.p99_ms);
     }
     None
 }

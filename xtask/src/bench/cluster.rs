@@ -34,10 +34,10 @@ pub(super) static CONTEST: Contest = Contest {
 };
 
 const PEERS: &[Peer] = &[
-    Peer { name: SOCKET_IO, program: Program::SocketIo, talk: EMIT, settings: &[] },
-    Peer { name: SOCKETIOXIDE, program: Program::Rust("socketioxide-peer"), talk: EMIT, settings: &[] },
-    Peer { name: NATS, program: Program::Nats, talk: &["--dialect", "nats"], settings: &[] },
-    Peer { name: STARLING, program: Program::Ours, talk: &[], settings: &[] },
+    Peer { name: SOCKET_IO, program: Program::SocketIo, talk: EMIT, options: &[] },
+    Peer { name: SOCKETIOXIDE, program: Program::Rust("socketioxide-peer"), talk: EMIT, options: &[] },
+    Peer { name: NATS, program: Program::Nats, talk: &["--dialect", "nats"], options: &[] },
+    Peer { name: STARLING, program: Program::Ours, talk: &[], options: &[] },
 ];
 
 const SCENARIOS: &[Scenario] = &[

@@ -38,8 +38,8 @@ pub(super) struct Peer {
     pub(super) program: Program,
     /// How the generator talks to it.
     pub(super) talk: &'static [&'static str],
-    /// Variables of its environment.
-    pub(super) settings: &'static [(&'static str, &'static str)],
+    /// More for its command line.
+    pub(super) options: &'static [&'static str],
 }
 
 /// A peer that runs.
@@ -118,7 +118,7 @@ pub(super) fn start(peer: &Peer, binaries: &Path, folder: &Path) -> Result<Team>
         }
         command.args(["--node", "bench-0", "--data-dir"]).arg(folder).env("STARLING_LOG__FILTER", "warn");
     }
-    let server = Server::start(command.envs(peer.settings.iter().copied()), port)?;
+    let server = Server::start(command.args(peer.options), port)?;
     Ok(Team { servers: vec![server], broker: None })
 }
 

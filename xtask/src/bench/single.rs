@@ -14,6 +14,7 @@ const UWEBSOCKETS: &str = "uWebSockets";
 const NATS: &str = "nats";
 const STARLING: &str = "starling";
 const NO_HISTORY: &str = "starling, history off";
+const BARE: &str = "starling, history and acks off";
 const RECOVERY: &str = "starling, recovery";
 
 const LAST: Figure = Figure { heading: "last member p50 ms", place: "/step/latency/last/p50_ms" };
@@ -30,7 +31,7 @@ pub(super) static CONTEST: Contest = Contest {
     title: "Benchmarks",
     about: "Server on core 0, generator on core 1, loopback. `floor-write` is a small program that writes the same \
             ready-made bytes to every member, one write per delivery: what the machine can do with one write per delivery. \
-            `starling` stamps an order and keeps history meanwhile, the others do not; with `history off` it keeps none, \
+            `starling` stamps an order, keeps history and acks each publish meanwhile, the others do not; with `history off` it keeps none, \
             with `recovery` its clients can come back to their sessions, and each message says how far its member has got. \
             `nats` speaks a protocol of its own over TCP. The store has figures of its own: \
             [benchmarks-store.md](benchmarks-store.md), and so have three servers: [benchmarks-cluster.md](benchmarks-cluster.md).",
@@ -46,6 +47,7 @@ pub(super) static CONTEST: Contest = Contest {
         (STARLING, NATS),
         (NO_HISTORY, FLOOR),
         (NO_HISTORY, UWEBSOCKETS),
+        (BARE, FLOOR),
         (RECOVERY, STARLING),
         (CONTROL, FLOOR),
     ],
@@ -53,16 +55,19 @@ pub(super) static CONTEST: Contest = Contest {
     start: peers::start,
 };
 
+const HISTORY_OFF: &[&str] = &["--config", "xtask/peers/history-off.toml"];
+
 const PEERS: &[Peer] = &[
-    Peer { name: FLOOR, program: Program::Rust("floor"), talk: EMIT, settings: &[] },
-    Peer { name: SOCKET_IO, program: Program::SocketIo, talk: EMIT, settings: &[] },
-    Peer { name: SOCKETIOXIDE, program: Program::Rust("socketioxide-peer"), talk: EMIT, settings: &[] },
-    Peer { name: UWEBSOCKETS, program: Program::UWebSockets, talk: EMIT, settings: &[] },
-    Peer { name: CONTROL, program: Program::Rust("floor"), talk: EMIT, settings: &[] },
-    Peer { name: NATS, program: Program::Nats, talk: &["--dialect", "nats"], settings: &[] },
-    Peer { name: STARLING, program: Program::Ours, talk: &[], settings: &[] },
-    Peer { name: NO_HISTORY, program: Program::Ours, talk: &[], settings: &[("STARLING_STORE__HISTORY__SIZE", "0")] },
-    Peer { name: RECOVERY, program: Program::Ours, talk: &["--auth", r#"{"recovery":true}"#], settings: &[] },
+    Peer { name: FLOOR, program: Program::Rust("floor"), talk: EMIT, options: &[] },
+    Peer { name: SOCKET_IO, program: Program::SocketIo, talk: EMIT, options: &[] },
+    Peer { name: SOCKETIOXIDE, program: Program::Rust("socketioxide-peer"), talk: EMIT, options: &[] },
+    Peer { name: UWEBSOCKETS, program: Program::UWebSockets, talk: EMIT, options: &[] },
+    Peer { name: CONTROL, program: Program::Rust("floor"), talk: EMIT, options: &[] },
+    Peer { name: NATS, program: Program::Nats, talk: &["--dialect", "nats"], options: &[] },
+    Peer { name: STARLING, program: Program::Ours, talk: &[], options: &[] },
+    Peer { name: NO_HISTORY, program: Program::Ours, talk: &[], options: HISTORY_OFF },
+    Peer { name: BARE, program: Program::Ours, talk: &["--dialect", "unacked"], options: HISTORY_OFF },
+    Peer { name: RECOVERY, program: Program::Ours, talk: &["--auth", r#"{"recovery":true}"#], options: &[] },
 ];
 
 const fn small_rooms(duration: &'static str) -> [&'static str; 12] {
@@ -172,7 +177,7 @@ const SCENARIOS: &[Scenario] = &[
     Scenario {
         name: "S4 in slices",
         shows: "the same, but the servers take turns within each second",
-        peers: &[FLOOR, STARLING, NO_HISTORY],
+        peers: &[FLOOR, STARLING, NO_HISTORY, BARE],
         manner: Manner::Sliced,
         load: &small_rooms("30s"),
         figures: SLICED,

@@ -49,7 +49,7 @@ pub(super) fn start(peer: &Peer, binaries: &Path, folder: &Path) -> Result<Team>
                 introduce(&mut command, ports, &others);
             }
         }
-        team.servers.push(Server::start(command.envs(peer.settings.iter().copied()), ports.client)?);
+        team.servers.push(Server::start(command.args(peer.options), ports.client)?);
     }
     let begin = clock::now();
     while team.broker.is_none() && !all.iter().all(|ports| knows_all(peer.program, binaries, ports.admin)) {
