@@ -357,7 +357,8 @@ fn who_takes_nothing_for_long_enough_is_cut_off_however_little_waits() {
     let mut publisher = WebSocket::connected(node.clients);
     let argument = format!(r#"{{"room":"r","event":"e","args":["{}"]}}"#, "x".repeat(100_000));
     let mut sent = 0;
-    while metric(&node, "starling_lagging_members") == 0.0 {
+    // The first messages may lag for a moment and then fit into the laggard's kernel.
+    while sent < 5 || metric(&node, "starling_lagging_members") == 0.0 {
         publisher.ask("room:publish", &argument);
         sent += 1;
         assert!(sent < 300, "nobody lags");
