@@ -44,11 +44,6 @@ impl Backlog {
         late
     }
 
-    /// Whether it has caught up.
-    pub(super) fn is_clear(&self) -> bool {
-        self.standing.is_none()
-    }
-
     /// A read found nothing.
     pub(super) fn clear(&mut self) {
         self.standing = None;

@@ -18,10 +18,7 @@ use std::{
 
 use rustix::{io::Errno, net::SendFlags};
 use socket2::SockRef;
-use tokio::{
-    io::Interest,
-    net::{TcpStream, UnixStream},
-};
+use tokio::net::{TcpStream, UnixStream};
 use tokio_rustls::rustls::ServerConnection;
 
 /// What may wait unsent in the kernel before it begins no further segment for a client. Left alone it takes megabytes, a copy for
@@ -108,13 +105,6 @@ impl Tcp {
         match &self.tls {
             None => self.socket.try_read(buffer),
             Some(tls) => tls.borrow_mut().read(&self.socket, buffer),
-        }
-    }
-
-    /// The read just now left room in its buffer, so the kernel has no more (`epoll(7)`): it is not asked again until it says so.
-    pub(crate) fn note_drained(&self) {
-        if self.tls.is_none() {
-            let _ = self.socket.try_io(Interest::READABLE, || Err::<(), _>(io::ErrorKind::WouldBlock.into()));
         }
     }
 

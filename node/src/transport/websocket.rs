@@ -97,9 +97,6 @@ impl Inbound {
             Ok(read) => {
                 let left = read == scratch.len() || line.tcp().has_ciphertext();
                 let late = self.backlog.note(left, clock::now);
-                if self.backlog.is_clear() {
-                    line.tcp().note_drained();
-                }
                 self.parse(line, &scratch[..read], late)
             }
             Err(error) if error.kind() == io::ErrorKind::WouldBlock => {
