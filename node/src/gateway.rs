@@ -62,6 +62,7 @@ mod marked;
 mod orders;
 mod outward;
 mod presence;
+mod quota;
 mod recoverable;
 mod returning;
 mod sessions;
@@ -267,6 +268,7 @@ pub(crate) struct Gateway {
     started: Instant,
     /// When the last turn was.
     turned: Instant,
+    quota: quota::Quota,
     counted: count::Counted,
     /// When something was last given up for memory.
     relieved: Option<Instant>,
@@ -288,6 +290,7 @@ impl Gateway {
             settings,
             shard,
             connections: Connections::default(),
+            quota: quota::Quota::default(),
             sids: HashMap::new(),
             sockets: HashMap::new(),
             rooms,

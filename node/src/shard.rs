@@ -71,7 +71,7 @@ impl Shard {
     /// Gives the gateway one input. Never call it from inside itself.
     pub(crate) fn with<T>(&self, input: impl FnOnce(&mut Gateway) -> T) -> T {
         let mut gateway = self.gateway.borrow_mut();
-        gateway.look_at_store(self.heard.get());
+        gateway.begin_input(self.heard.get());
         let result = input(&mut gateway);
         self.wake.notify_one();
         result

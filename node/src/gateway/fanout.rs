@@ -15,7 +15,7 @@ use protocol::{
 };
 use smallvec::SmallVec;
 
-use super::{Gateway, Task, turn::READ_BYTES_MAX};
+use super::{Gateway, Task, quota::Allowance, turn::READ_BYTES_MAX};
 use crate::{
     connection::Connection,
     key::ConnKey,
@@ -24,8 +24,6 @@ use crate::{
     wire::{Line, Next, Wire},
 };
 
-/// Members that are served before the thread looks for news: what they cost is what a message may wait for its room.
-pub(super) const TURN_MEMBERS: usize = 512;
 /// Members whose memory is fetched together.
 const BATCH_MEMBERS: usize = 16;
 /// A room that has more than this for members is given to all of them in one turn: while it waited, it would only get more.
@@ -45,13 +43,13 @@ struct Serving {
 }
 
 impl Gateway {
-    /// Delivers what rooms said to up to `most` members, and takes those off it.
-    pub(super) fn deliver_rooms(&mut self, most: &mut usize) {
-        while *most > 0
+    /// Delivers what rooms said, as far as the turn may.
+    pub(super) fn deliver_rooms(&mut self, allowance: &mut Allowance) {
+        while let Some(most) = allowance.members()
             && let Some(stream) = self.rooms.next_behind()
         {
-            let limit = if self.rooms.waits_with(stream) > ROUND_BYTES { usize::MAX } else { *most };
-            *most = most.saturating_sub(self.serve_members(stream, limit).unwrap_or(0));
+            let most = if self.rooms.waits_with(stream) > ROUND_BYTES { usize::MAX } else { most };
+            allowance.spend(self.serve_members(stream, most).unwrap_or(0));
             self.rooms.served(stream);
         }
         for room in self.rooms.take_dirty_marked() {

@@ -40,7 +40,7 @@ impl Gateway {
     /// Whether new messages can be kept: the disk works, and its queue has room for all that may be on its way to it, which is
     /// what clients said since the last turn (`heard` bytes) and more. Asked before every input: at the end of a turn it would
     /// be old for whoever comes next.
-    pub(crate) fn look_at_store(&mut self, heard: usize) {
+    pub(super) fn look_at_store(&mut self, heard: usize) {
         let store = &self.context.store;
         self.slots.set_storage(if store.status() != Status::Ok {
             Err(Refusal::StorageFull)

@@ -9,7 +9,7 @@ use std::{cmp::Reverse, sync::Arc, time::Instant};
 use mesh::{NodeId, SendError, slot::Output};
 use persistence::Query;
 
-use super::{Gateway, Task, fanout::TURN_MEMBERS, reply, store::record};
+use super::{Gateway, Task, reply, store::record};
 use crate::{clock, message::Message, metrics::DropReason, outbox::behind_max};
 
 /// Bytes of history one answer may hold. As JSON it stays below what a polling session may have waiting (4 MiB).
@@ -18,6 +18,12 @@ pub(super) const READ_BYTES_MAX: usize = 2 * 1024 * 1024;
 const ROUNDS_MAX: usize = 8;
 
 impl Gateway {
+    /// An input follows; clients have said `heard` bytes since the last turn.
+    pub(crate) fn begin_input(&mut self, heard: usize) {
+        self.quota.note_input(clock::now);
+        self.look_at_store(heard);
+    }
+
     /// Ends a turn; what it returns has to be started.
     pub(crate) fn turn(&mut self, now: Instant) -> Vec<Task> {
         self.turned = now;
@@ -31,10 +37,10 @@ impl Gateway {
         self.settle_overdue(now);
         self.renew_sessions(now);
         self.relieve(now);
-        let mut members = TURN_MEMBERS;
+        let mut allowance = self.quota.take(now);
         for _ in 0..ROUNDS_MAX {
             self.perform_outputs();
-            self.deliver_rooms(&mut members);
+            self.deliver_rooms(&mut allowance);
             self.flush_connections(now);
             if !self.is_unfinished() {
                 break;

@@ -25,12 +25,16 @@ struct Crowd {
 }
 
 impl Crowd {
-    fn enter(&mut self, number: usize) {
+    fn with_capacity(count: usize) -> Crowd {
+        let gateway = gateway_alone(SETTINGS, NoHandler).unwrap();
+        Crowd { gateway, now: clock::now(), clients: Vec::with_capacity(count) }
+    }
+
+    fn enter(&mut self, room: usize) {
         let newcomer = self.gateway.context.admit([127, 0, 0, 1].into(), &admission::handshake(), self.now);
         let (key, sid, _) = self.gateway.open(Transport::Polling, newcomer.ok().unwrap(), None, self.now);
         self.gateway.arm(key);
         assert!(answer(&mut self.poll(&sid)).unwrap().starts_with(b"0{"));
-        let room = number / ROOM_MEMBERS;
         self.post(&sid, format!("40\x1e420[\"room:join\",{{\"room\":\"r{room}\"}}]").into());
         self.gateway.turn(self.now);
         let joined = answer(&mut self.poll(&sid)).unwrap();
@@ -83,14 +87,28 @@ fn resident() -> u64 {
 }
 
 #[test]
+fn a_turn_after_news_serves_part_of_a_large_room_or_many_small_ones() {
+    for (rooms, served) in [(1, 64), (20, 200)] {
+        let mut crowd = Crowd::with_capacity(200);
+        (0..200).for_each(|number| crowd.enter(number % rooms));
+        crowd.gateway.begin_input(0);
+        for room in 0..rooms {
+            let sid = crowd.clients[room].0;
+            crowd.post(&sid, format!(r#"42["room:publish",{{"room":"r{room}","event":"e","echo":true}}]"#).into());
+        }
+        crowd.gateway.turn(crowd.now);
+        assert_eq!(crowd.clients.iter_mut().filter_map(|(_, poll)| answer(poll)).count(), served, "{rooms} rooms");
+    }
+}
+
+#[test]
 fn a_crowd_that_says_nothing_stays() {
     let count = std::env::var("CROWD").map_or(CROWD, |count| count.parse().unwrap());
-    let gateway = gateway_alone(SETTINGS, NoHandler).unwrap();
-    let mut crowd = Crowd { gateway, now: clock::now(), clients: Vec::with_capacity(count) };
+    let mut crowd = Crowd::with_capacity(count);
     let before = resident();
     let pause = Duration::from_secs(COMING.into()) / u32::try_from(count).unwrap();
     for number in 0..count {
-        crowd.enter(number);
+        crowd.enter(number / ROOM_MEMBERS);
         crowd.now += pause;
     }
     let bytes = resident().saturating_sub(before);
