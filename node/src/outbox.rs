@@ -19,8 +19,6 @@ use crate::{
 use lag::Lag;
 pub(crate) use lag::behind_max;
 
-/// Capacity for own bytes that is kept when all have left: most clients are idle most of the time.
-const OWN_BYTES_KEPT: usize = 512;
 /// Bytes handed to the kernel in one call while catching up.
 const CATCH_UP_BYTES: usize = 256 * 1024;
 /// What the kernel is given at most so that a connection that is cut off can be told why: the rest of a message, or what TLS has
@@ -86,12 +84,8 @@ impl Outbox {
         if self.own.is_empty() {
             return if self.is_lagging() { Progress::Blocked } else { Progress::Done };
         }
-        let mut own = std::mem::take(&mut self.own);
-        let progress = self.offer(tcp, &own, |lag, written| lag.push_own(&own[written..]));
-        own.clear();
-        own.shrink_to(OWN_BYTES_KEPT);
-        self.own = own;
-        progress
+        let own = std::mem::take(&mut self.own);
+        self.offer(tcp, &own, |lag, written| lag.push_own(&own[written..]))
     }
 
     /// Writes frames that others get too; what the kernel does not take stays shared with them.

@@ -9,7 +9,7 @@ mod door;
 mod guest;
 mod query;
 
-use std::{convert::Infallible, rc::Rc};
+use std::{convert::Infallible, rc::Rc, time::Duration};
 
 use bytes::Bytes;
 use guest::{Guest, Visit};
@@ -54,8 +54,13 @@ const RETRY_ELSEWHERE: &str = "1";
 /// Smallest header buffer hyper takes.
 const HEADER_BYTES_MIN: usize = 8 * 1024;
 
-/// Answers the requests of one connection.
-async fn serve(shard: Rc<Shard>, stream: impl AsyncRead + AsyncWrite + Unpin + Send + 'static, guest: Guest) {
+/// Answers the requests of one connection, which has `waited` away so much of the time for its headers.
+async fn serve(
+    shard: Rc<Shard>,
+    stream: impl AsyncRead + AsyncWrite + Unpin + Send + 'static,
+    guest: Guest,
+    waited: Duration,
+) {
     let settings = shard.context().settings().clone();
     let limits = &settings.config.limits;
     let service = service_fn(|request| {
@@ -64,7 +69,7 @@ async fn serve(shard: Rc<Shard>, stream: impl AsyncRead + AsyncWrite + Unpin + S
     });
     let mut http = http1::Builder::new();
     http.timer(TokioTimer::new())
-        .header_read_timeout(limits.header_timeout)
+        .header_read_timeout(limits.header_timeout.saturating_sub(waited))
         .max_headers(limits.headers)
         .max_buf_size(limits.header_bytes.bytes().max(HEADER_BYTES_MIN));
     if let Err(error) = http.serve_connection(TokioIo::new(stream), service).with_upgrades().await {

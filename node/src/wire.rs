@@ -10,7 +10,7 @@ use std::{cell::Cell, hint::black_box, io, rc::Rc};
 
 use bytes::Bytes;
 use protocol::engine::{frame, session::CloseReason};
-use tokio::sync::Notify;
+use tokio::sync::{Notify, futures::Notified};
 
 use crate::{
     outbox::{Outbox, Progress},
@@ -39,10 +39,15 @@ impl Line {
         self.ended.get()
     }
 
+    /// Completes when the wire ends; never, if it has ended already. Cancel safe.
+    pub(crate) fn end(&self) -> Notified<'_> {
+        self.end.notified()
+    }
+
     /// Completes when the wire has ended. Cancel safe.
     pub(crate) async fn ended(&self) {
         if !self.has_ended() {
-            self.end.notified().await;
+            self.end().await;
         }
     }
 

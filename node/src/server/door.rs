@@ -181,17 +181,26 @@ fn host(shard: &Rc<Shard>, door: &Rc<Door>, tcp: TcpStream, address: IpAddr, vis
     let (at, door) = (shard.clone(), door.clone());
     if shard.context().tls.is_none() {
         return shard.spawn(async move {
-            serve(at, tcp, Guest { address, secure: false }).await;
+            let waited = first_bytes(&at, &tcp).await;
+            Box::pin(serve(at, tcp, Guest { address, secure: false }, waited)).await;
             drop(visitor);
         });
     }
     shard.spawn(async move {
         let Some(tls) = &at.context().tls else { return };
         if let Some(stream) = shake_hands(&at, &door, tls, tcp).await {
-            serve(at.clone(), stream, Guest { address, secure: true }).await;
+            serve(at.clone(), stream, Guest { address, secure: true }, Duration::ZERO).await;
         }
         drop(visitor);
     });
+}
+
+/// Waits a little for a request to begin; how long. HTTP takes many times the memory of a WebSocket, and the allocator keeps what
+/// a crowd took at once: one whose request is there needs it only for a moment.
+async fn first_bytes(shard: &Shard, tcp: &TcpStream) -> Duration {
+    let (patience, begin) = (shard.context().settings().config.limits.header_timeout / 10, clock::now());
+    let _ = timeout(patience, tcp.readable()).await;
+    clock::now().saturating_duration_since(begin).min(patience)
 }
 
 /// How long the kernel tries to get something to a client: never less than the heartbeat waits.

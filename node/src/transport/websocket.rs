@@ -10,11 +10,12 @@
 //!   socket is let go soon after.
 
 use std::{
-    future::pending,
+    future::poll_fn,
     io::{self, Read, Write},
     ops::ControlFlow,
     pin::{Pin, pin},
     rc::Rc,
+    task::{Context, Poll},
     time::Duration,
 };
 
@@ -22,6 +23,7 @@ use bytes::Bytes;
 use bytestring::ByteString;
 use protocol::engine::Message;
 use tokio::{
+    sync::futures::Notified,
     task::yield_now,
     time::{Instant, Sleep, sleep_until, timeout},
 };
@@ -63,30 +65,40 @@ struct Inbound {
 
 impl Inbound {
     /// Cancel safe: dropping it leaves the connection without a reader, which the shard does only when it stops.
-    async fn run(mut self, line: Rc<Line>, mut heard: Heard) {
-        {
-            let mut ended = pin!(line.ended());
-            while heard.is_continue() {
-                if self.backlog.gives_way() || self.shard.has_heard_enough() {
-                    yield_now().await;
+    #[expect(clippy::manual_async_fn, reason = "an `async fn` keeps its arguments twice")]
+    fn run(mut self, line: Rc<Line>, mut heard: Heard) -> impl Future<Output = ()> {
+        async move {
+            {
+                let mut end = pin!(line.end());
+                while heard.is_continue() {
+                    if self.backlog.gives_way() || self.shard.has_heard_enough() {
+                        yield_now().await;
+                    }
+                    heard = poll_fn(|cx| self.poll_read(&line, end.as_mut(), cx)).await;
                 }
-                heard = tokio::select! {
-                    biased;
-                    () = &mut ended => ControlFlow::Break(None),
-                    readable = line.tcp().readable() => match readable {
-                        Ok(()) => self.read(&line),
-                        Err(_) => ControlFlow::Break(Some((false, None))),
-                    },
-                    () = overdue(&mut self.incomplete) => self.give_up(RejectReason::Assembly),
-                };
             }
+            if let ControlFlow::Break(Some((clean, code))) = heard {
+                self.shard.with(|gateway| gateway.handle_websocket_closed(self.key, &line, clean, code, clock::now()));
+            }
+            self.shard.spawn(async move {
+                let _ = timeout(GOODBYE_TIMEOUT, line.discard()).await;
+            });
         }
-        if let ControlFlow::Break(Some((clean, code))) = heard {
-            self.shard.with(|gateway| gateway.handle_websocket_closed(self.key, &line, clean, code, clock::now()));
+    }
+
+    /// One read, unless the wire ends or the rest of a message is overdue before there is something.
+    fn poll_read(&mut self, line: &Rc<Line>, end: Pin<&mut Notified<'_>>, cx: &mut Context<'_>) -> Poll<Heard> {
+        if line.has_ended() {
+            return Poll::Ready(ControlFlow::Break(None));
         }
-        self.shard.spawn(async move {
-            let _ = timeout(GOODBYE_TIMEOUT, line.discard()).await;
-        });
+        match line.tcp().poll_read_ready(cx) {
+            Poll::Ready(Ok(())) => Poll::Ready(self.read(line)),
+            Poll::Ready(Err(_)) => Poll::Ready(ControlFlow::Break(Some((false, None)))),
+            Poll::Pending if self.incomplete.as_mut().is_some_and(|parser| parser.poll_overdue(cx).is_ready()) => {
+                Poll::Ready(self.give_up(RejectReason::Assembly))
+            }
+            Poll::Pending => end.poll(cx).map(|()| ControlFlow::Break(None)),
+        }
     }
 
     /// Reads and parses what has come, if anything has.
@@ -167,14 +179,6 @@ struct Parser {
     deadline: Option<Pin<Box<Sleep>>>,
 }
 
-/// Completes when the rest of a message should have come. Cancel safe.
-async fn overdue(incomplete: &mut Option<Box<Parser>>) {
-    match incomplete.as_mut().and_then(|parser| parser.deadline.as_mut()) {
-        Some(deadline) => deadline.await,
-        None => pending().await,
-    }
-}
-
 impl Parser {
     /// A parser that is given about so many bytes at first.
     fn new(bytes: usize) -> Parser {
@@ -211,6 +215,11 @@ impl Parser {
                 self.deadline = Some(Box::pin(sleep_until(start + patience + earned)));
             }
         }
+    }
+
+    /// Ready when the rest of a message should have come.
+    fn poll_overdue(&mut self, cx: &mut Context<'_>) -> Poll<()> {
+        self.deadline.as_mut().map_or(Poll::Pending, |deadline| deadline.as_mut().poll(cx))
     }
 
     /// The next message, control frames among them; none when the stream has no more bytes now.
@@ -354,6 +363,7 @@ mod tests {
             size_of::<F>()
         }
         let (task, connection) = (size_of_future(Inbound::run), size_of::<crate::connection::Connection>());
-        assert!(task <= 264 && connection <= 704, "a task of {task} bytes and a connection of {connection}");
+        // The runtime adds 104 bytes to a task and rounds up to a multiple of 128.
+        assert!(task <= 152 && connection <= 704, "a task of {task} bytes and a connection of {connection}");
     }
 }
