@@ -20,7 +20,7 @@ mod trio;
 use crate::run;
 use anyhow::{Result, bail};
 use clap::Args;
-use contest::{Contest, Manner, Scenario, Turn};
+use contest::{Contest, Scenario, Sharing, Turn};
 use peers::Peer;
 use std::path::{Path, PathBuf};
 
@@ -69,9 +69,9 @@ pub(crate) fn command(options: &Options) -> Result<bool> {
     let binaries = peers::prepare(&peers, options.binaries.as_deref())?;
     let mut turns = Vec::new();
     for round in 1..=options.rounds {
-        for scenario in scenarios.iter().filter(|scenario| round == 1 || scenario.manner != Manner::Together) {
+        for scenario in scenarios.iter().filter(|scenario| round == 1 || scenario.sharing != Sharing::Together) {
             let peers: Vec<&'static Peer> = peers.iter().copied().filter(|peer| scenario.is_for(peer)).collect();
-            for heat in peers.chunks(if scenario.manner == Manner::Alone { 1 } else { peers.len().max(1) }) {
+            for heat in peers.chunks(if scenario.sharing == Sharing::Alone { 1 } else { peers.len().max(1) }) {
                 let names: Vec<&str> = heat.iter().map(|peer| peer.name).collect();
                 println!("--- round {round} of {}: {}, {}", options.rounds, scenario.name, names.join(" and "));
                 turns.extend(quiet_heat(contest, scenario, heat, &binaries, tries)?);

@@ -2,7 +2,7 @@
 //!
 //! Servers, broker and generator share the machine.
 
-use super::contest::{CORES, CPU, Contest, Figure, LOST, Manner, P50, P99, RATE, REORDERED, Scenario};
+use super::contest::{CORES, CPU, Contest, Figure, LOST, P50, P99, RATE, REORDERED, Scenario, Sharing};
 use super::peers::{EMIT, Peer, Program};
 use super::trio;
 
@@ -45,7 +45,7 @@ const SCENARIOS: &[Scenario] = &[
         name: "10 a second",
         shows: "one room of 3,000 members, 10 messages a second of 128 B",
         peers: &[],
-        manner: Manner::Alone,
+        sharing: Sharing::Alone,
         load: &["run", "broadcast", "--members", "3000", "--publishers", "3", "--rate", "10", "--duration", "8s"],
         figures: STEADY,
     },
@@ -53,7 +53,7 @@ const SCENARIOS: &[Scenario] = &[
         name: "100 a second",
         shows: "the same room, 100 messages a second",
         peers: &[],
-        manner: Manner::Alone,
+        sharing: Sharing::Alone,
         load: &["run", "broadcast", "--members", "3000", "--publishers", "3", "--rate", "100", "--duration", "8s"],
         figures: STEADY,
     },
@@ -61,7 +61,7 @@ const SCENARIOS: &[Scenario] = &[
         name: "saturated",
         shows: "the same room, each publisher with sixteen messages on the way at any time",
         peers: &[],
-        manner: Manner::Alone,
+        sharing: Sharing::Alone,
         load: &[
             "run",
             "broadcast",

@@ -47,7 +47,7 @@ pub(super) struct Scenario {
     pub(super) shows: &'static str,
     /// For whom it says something; for everybody if nobody is named.
     pub(super) peers: &'static [&'static str],
-    pub(super) manner: Manner,
+    pub(super) sharing: Sharing,
     /// Command and options of the generator.
     pub(super) load: &'static [&'static str],
     pub(super) figures: &'static [Figure],
@@ -55,7 +55,7 @@ pub(super) struct Scenario {
 
 /// How peers share the machine.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum Manner {
+pub(super) enum Sharing {
     /// One after the other.
     Alone,
     /// All at the same time, in the first round only: the load is none, and takes long.
@@ -141,7 +141,7 @@ pub(super) fn heat(
         for (peer, team, report) in &teams {
             threads.push(scope.spawn(move || turn(contest, scenario, peer, team, binaries, report)));
         }
-        let shares = if scenario.manner == Manner::Sliced {
+        let shares = if scenario.sharing == Sharing::Sliced {
             let pids: Vec<Vec<String>> = teams.iter().map(|(_, team, _)| team.pids().collect()).collect();
             slices::alternate(&pids, || threads.iter().all(ScopedJoinHandle::is_finished))?
         } else {
