@@ -364,8 +364,9 @@ fn who_takes_nothing_for_long_enough_is_cut_off_however_little_waits() {
         assert!(sent < 300, "nobody lags");
     }
     until("the end of a laggard", || metric(&node, "starling_slow_consumers_closed_total") == 1.0);
-    assert_eq!(metric(&node, "starling_sockets"), 1.0);
-    assert_eq!(metric(&node, "starling_lagging_members"), 0.0);
+    // The counter rises at once, these when the turn ends.
+    let gauges = || ["starling_sockets", "starling_lagging_members"].map(|name| metric(&node, name));
+    until("only the publisher is left", || gauges() == [1.0, 0.0]);
     publisher.ask("room:publish", &argument);
     node.stop().unwrap();
 }
