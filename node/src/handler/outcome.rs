@@ -269,7 +269,8 @@ impl Outcome {
             Outcome::Published(stamp) if stamp.n == 0 => envelope::answer(r#"{"ok":true}"#, Vec::new()),
             Outcome::Published(Stamp { lineage, n }) => {
                 let epoch = envelope::epoch(*lineage);
-                Args::text([r#"[{"ok":true,"epoch":""#, &epoch, r#"","offset":"#, &n.to_string(), "}]"].concat())
+                let object = [r#"{"ok":true,"epoch":""#, &epoch, r#"","offset":"#, &n.to_string(), "}"].concat();
+                envelope::answer(&object, Vec::new())
             }
             Outcome::Joined(joined) => joined.answer(parser),
             Outcome::History(history) => page(history, parser),
