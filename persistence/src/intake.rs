@@ -5,7 +5,7 @@
 //!   what was accepted before it.
 //! - When the thread is at the disk for longer than [`TICK`], all that was accepted is given to the journal, and what comes then
 //!   once a tick. So a killed process loses what is younger than a few ticks, however slow the disk is.
-//! - The lock is free whenever the thread is at the disk, and never held during a write. While the thread waits for a command
+//! - The lock is free whenever the thread is at the disk, and never held during a write. While the thread waits for any command
 //!   it holds the lock: nothing has to be looked after then, and an idle store wakes nobody.
 
 use std::{
@@ -13,7 +13,7 @@ use std::{
     io,
     sync::{
         Arc, Mutex, MutexGuard, PoisonError,
-        mpsc::{Receiver, RecvTimeoutError},
+        mpsc::{Receiver, RecvTimeoutError, TryRecvError},
     },
     thread,
     time::{Duration, Instant},
@@ -74,6 +74,20 @@ impl Intake {
     pub(crate) fn next(&self, wait: Duration) -> Result<Command, RecvTimeoutError> {
         let mut state = self.lock();
         state.ahead.pop_front().map_or_else(|| state.commands.recv_timeout(wait), Ok)
+    }
+
+    /// As `next`, but if none is there the thread sleeps until the time is over or it is unparked, whatever comes meanwhile.
+    pub(crate) fn next_or_sleep(&self, wait: Duration) -> Result<Command, RecvTimeoutError> {
+        let mut state = self.lock();
+        let next = state.ahead.pop_front().map_or_else(|| state.commands.try_recv(), Ok);
+        drop(state);
+        next.map_err(|error| match error {
+            TryRecvError::Disconnected => RecvTimeoutError::Disconnected,
+            TryRecvError::Empty => {
+                thread::park_timeout(wait);
+                RecvTimeoutError::Timeout
+            }
+        })
     }
 
     /// All that is to be written and was accepted so far, for the commit that begins: what the journal has is in one commit or

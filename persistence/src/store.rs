@@ -12,7 +12,7 @@ use std::{
         atomic::{AtomicBool, AtomicUsize, Ordering},
         mpsc::{self, Sender, SyncSender},
     },
-    thread,
+    thread::{self, Thread},
     time::Duration,
 };
 
@@ -25,7 +25,7 @@ use crate::{
     pending::{Write, cost_of, cost_of_mark, cost_of_meta},
     stats::Counters,
     supervisor::{self, Started},
-    worker::Worker,
+    worker::{COMMIT_BYTES, Worker},
 };
 
 /// Reads that may wait at once. Full policy: refused with [`ReadError::QueueFull`].
@@ -66,9 +66,9 @@ pub(crate) fn spawn(started: Started, commit_interval: Duration, queue_bytes: us
     let intake = Arc::new(Intake::new(receiver));
     let worker = Worker::new(Arc::clone(&intake), Arc::clone(&shared), state, opener, commit_interval);
     let start = |name: &str| thread::Builder::new().name(name.to_owned());
-    start("store").spawn(move || worker.run()).map_err(OpenError::Thread)?;
+    let thread = start("store").spawn(move || worker.run()).map_err(OpenError::Thread)?.thread().clone();
     start("store-journal").spawn(move || intake.keep_journal()).map_err(OpenError::Thread)?;
-    let store = Store { shared, sender: Arc::new(RwLock::new(Some(sender))) };
+    let store = Store { shared, channel: Arc::new(Channel { sender: RwLock::new(Some(sender)), thread }) };
     Ok(Opened { store, generation, clean, heads, meta, quarantined })
 }
 
@@ -86,7 +86,27 @@ pub enum Status {
 #[derive(Clone, Debug)]
 pub struct Store {
     shared: Arc<Shared>,
-    sender: Arc<RwLock<Option<Sender<Command>>>>,
+    channel: Arc<Channel>,
+}
+
+/// The way to the thread, which sleeps until its next commit unless it is unparked.
+#[derive(Debug)]
+struct Channel {
+    sender: RwLock<Option<Sender<Command>>>,
+    thread: Thread,
+}
+
+impl Channel {
+    fn take_sender(&self) -> Option<Sender<Command>> {
+        self.sender.write().unwrap_or_else(PoisonError::into_inner).take()
+    }
+}
+
+impl Drop for Channel {
+    fn drop(&mut self) {
+        drop(self.take_sender());
+        self.thread.unpark();
+    }
 }
 
 impl Store {
@@ -206,8 +226,9 @@ impl Store {
     /// See [`CloseError`]; the store is closed in every case.
     pub fn close(&self) -> Result<(), CloseError> {
         let (done, finished) = mpsc::sync_channel(1);
-        let sender = self.sender.write().unwrap_or_else(PoisonError::into_inner).take();
-        sender.ok_or(CloseError::AlreadyClosed)?.send(Command::Close(done)).map_err(|_| CloseError::AlreadyClosed)?;
+        let sender = self.channel.take_sender().ok_or(CloseError::AlreadyClosed)?;
+        sender.send(Command::Close(done)).map_err(|_| CloseError::AlreadyClosed)?;
+        self.channel.thread.unpark();
         finished.recv_timeout(CLOSE_TIMEOUT).unwrap_or(Err(CloseError::TimedOut))
     }
 
@@ -237,8 +258,13 @@ impl Store {
     }
 
     fn send(&self, command: Command) -> Result<(), ()> {
-        let sender = self.sender.read().unwrap_or_else(PoisonError::into_inner);
-        sender.as_ref().ok_or(())?.send(command).map_err(|_| ())
+        let can_wait = matches!(command, Command::Write(_)) && self.queued_bytes() < COMMIT_BYTES;
+        let sender = self.channel.sender.read().unwrap_or_else(PoisonError::into_inner);
+        sender.as_ref().ok_or(())?.send(command).map_err(|_| ())?;
+        if !can_wait {
+            self.channel.thread.unpark();
+        }
+        Ok(())
     }
 }
 

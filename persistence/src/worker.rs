@@ -6,7 +6,7 @@
 //! - What was accepted stays in `pending` until a sync after its writes succeeded. While the disk is away it waits there,
 //!   bounded by the reservations of the handle, and the disk is tried when the back-off says, not when something arrives.
 //! - A commit begins at most once per interval; what was accepted waits for the one that is under way and then no longer
-//!   than the interval.
+//!   than the interval. Until then writes do not wake the thread: that would cost every turn of a shard two context switches.
 //! - The clean marker is written only after a commit of everything, as the last write of this process.
 
 use std::{
@@ -25,7 +25,7 @@ use crate::{
 };
 
 /// Pending bytes that do not wait for the interval: one commit stays short.
-const COMMIT_BYTES: usize = 1024 * 1024;
+pub(crate) const COMMIT_BYTES: usize = 1024 * 1024;
 /// How often retention is looked after, and with it the sizes that `Stats` tells, however long history is kept.
 const LOOK: Duration = Duration::from_secs(30);
 
@@ -75,7 +75,8 @@ impl Worker {
     pub(crate) fn run(mut self) {
         loop {
             let wait = self.poll_timeout().saturating_duration_since(clock::now());
-            match self.intake.next(wait) {
+            let next = if self.commit_due.is_some() { self.intake.next_or_sleep(wait) } else { self.intake.next(wait) };
+            match next {
                 Ok(Command::Close(done)) => {
                     let outcome = self.close();
                     // The files and the lock are free before the caller hears of it.

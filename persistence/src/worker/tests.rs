@@ -361,6 +361,21 @@ fn a_dropped_store_writes_what_it_accepted_but_is_not_clean() {
     assert!(!again.clean && head(&again) == 7);
 }
 
+#[test]
+fn a_thread_that_sleeps_until_its_commit_is_woken_by_a_question_and_by_much_to_write() {
+    let Opened { store, .. } = Files::default().open(NEVER, 4 * COMMIT_BYTES);
+    let fall_asleep = || thread::sleep(Duration::from_millis(50));
+    store.append(vec![record(1)]).unwrap();
+    fall_asleep();
+    store.append(vec![record(2)]).unwrap();
+    let asked = clock::now();
+    assert_eq!(page(&store).unwrap().records.len(), 2);
+    fall_asleep();
+    store.append(vec![Record { body: vec![0; COMMIT_BYTES].into(), ..record(3) }]).unwrap();
+    until(|| store.stats().appended_records == 3);
+    assert!(asked.elapsed() < Duration::from_secs(5), "it was woken by its look at retention");
+}
+
 /// Files that survive the engine and the faults that can be switched on.
 #[derive(Clone, Default)]
 struct Files {
