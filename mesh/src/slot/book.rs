@@ -270,7 +270,9 @@ impl Book {
         (frame.n, frame.prev) = (stamp.n, std::mem::replace(&mut room.stamped, stamp.n));
         let frame = Arc::new(frame);
         if alone && self.tail.is_empty() {
-            self.show(&frame, rules.limits, now_ms);
+            // Without a history only another owner would read it again.
+            let is_read = rules.remember || rules.limits.kept(&frame.room).size > 0;
+            self.show(&frame, is_read.then_some(rules.limits), now_ms);
             return Verdict::Release(frame, stamp);
         }
         self.push(frame, Bytes::new(), TermId::default());
@@ -331,18 +333,22 @@ impl Book {
         }
         let tailed = self.tail.pop_front()?;
         self.tail_bytes = self.tail_bytes.saturating_sub(tailed.frame.payload.len() + TAIL_OVERHEAD);
-        self.show(&tailed.frame, limits, now_ms);
+        self.show(&tailed.frame, Some(limits), now_ms);
         Some(tailed)
     }
 
-    fn show(&mut self, frame: &Arc<Frame>, limits: &Limits, now_ms: u64) {
+    /// The room's log keeps the frame within these `limits`; without any it keeps nothing.
+    fn show(&mut self, frame: &Arc<Frame>, limits: Option<&Limits>, now_ms: u64) {
         self.shown = frame.n;
         let room = self.room(&frame.room);
         // A copy may have been told of the room when this frame was already in it.
         if frame.n > room.last {
             (room.last, room.newest_ms) = (frame.n, now_ms);
             room.stamped = room.stamped.max(frame.n);
-            room.log.push(frame.clone(), limits);
+            match limits {
+                Some(limits) => room.log.push(frame.clone(), limits),
+                None => room.log.clear(),
+            }
         }
     }
 
