@@ -1,4 +1,4 @@
-//! Calls of the mesh whose instructions `cargo xtask instructions` counts, each made as often as `COUNTED_CALLS` says.
+//! Calls of the mesh whose instructions `cargo xtask instructions` counts and which `cargo xtask micro` times.
 
 use std::{collections::BTreeMap, hint::black_box, sync::Arc, time::Duration};
 
@@ -14,20 +14,14 @@ use crate::{
 
 const PAYLOAD: &[u8] = &[b'x'; 128];
 
-fn calls() -> u32 {
-    std::env::var("COUNTED_CALLS").ok().and_then(|calls| calls.parse().ok()).unwrap_or(1)
-}
-
-#[test]
-fn a_ring_of_ten_nodes_is_built() {
+fn ring_of_ten() -> impl FnMut() {
     let nodes: Vec<NodeId> = (0..10).map(NodeId).collect();
-    for _ in 0..calls() {
+    move || {
         assert!(black_box(Table::build(black_box(&nodes))).owner(0).is_some());
     }
 }
 
-#[test]
-fn a_frame_crosses_between_two_nodes() {
+fn frame_between_nodes() -> impl FnMut() {
     let room = RoomKey::new("/", "lobby");
     let origin = Origin { node: NodeId(1), generation: 2, shard: 0, oseq: 9 };
     let frame = Frame {
@@ -45,14 +39,13 @@ fn a_frame_crosses_between_two_nodes() {
         except: Vec::new(),
         payload: Bytes::from_static(PAYLOAD),
     };
-    for _ in 0..calls() {
+    move || {
         let bytes = black_box(&frame).encode();
         assert_eq!(black_box(Frame::decode(bytes)).unwrap().n, 100);
     }
 }
 
-#[test]
-fn a_message_gets_its_place_in_a_slot() {
+fn stamp() -> impl FnMut() {
     let node = NodeId(0);
     let mut slots = Slots::new(Config {
         node,
@@ -75,7 +68,9 @@ fn a_message_gets_its_place_in_a_slot() {
     let (now, room) = (clock::now(), RoomKey::new("/", "lobby"));
     let view = View { version: 1, members: vec![alone], outside: Vec::new(), table: Arc::new(Table::build(&[node])) };
     slots.handle_view(&view, now, 1_000_000);
-    for token in 0..u64::from(calls()) {
+    let mut token = 0;
+    move || {
+        token += 1;
         let publish = Publish {
             room: room.clone(),
             flags: 0,
@@ -88,4 +83,45 @@ fn a_message_gets_its_place_in_a_slot() {
         let outputs = std::iter::from_fn(|| slots.poll_output());
         assert_eq!(outputs.filter(|output| matches!(output, Output::Answer { .. })).count(), 1);
     }
+}
+
+/// Makes the call as often as `COUNTED_CALLS` says.
+fn repeat(mut call: impl FnMut()) {
+    (0..std::env::var("COUNTED_CALLS").ok().and_then(|calls| calls.parse().ok()).unwrap_or(1)).for_each(|_| call());
+}
+
+#[test]
+fn a_ring_of_ten_nodes_is_built() {
+    repeat(ring_of_ten());
+}
+
+#[divan::bench(name = "ring_of_ten")]
+fn time_ring_of_ten(bencher: divan::Bencher<'_, '_>) {
+    bencher.bench_local(ring_of_ten());
+}
+
+#[test]
+fn a_frame_crosses_between_two_nodes() {
+    repeat(frame_between_nodes());
+}
+
+#[divan::bench(name = "frame_between_nodes")]
+fn time_frame_between_nodes(bencher: divan::Bencher<'_, '_>) {
+    bencher.bench_local(frame_between_nodes());
+}
+
+#[test]
+fn a_message_gets_its_place_in_a_slot() {
+    repeat(stamp());
+}
+
+#[divan::bench(name = "stamp")]
+fn time_stamp(bencher: divan::Bencher<'_, '_>) {
+    bencher.bench_local(stamp());
+}
+
+#[test]
+#[ignore = "a measurement: `cargo xtask micro`"]
+fn timed() {
+    divan::Divan::default().sample_count(1_000).run_benches();
 }

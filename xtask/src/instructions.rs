@@ -2,8 +2,8 @@
 //!
 //! Valgrind counts, so that a busy machine changes nothing. Each case is a test called `counted`, run twice with different
 //! numbers of calls: the difference is what the calls cost, and what a process costs to start drops out. The programs are
-//! those that the tests are in anyway, without optimisation: the figures say whether there is more to do than before, and
-//! nothing about speed.
+//! those that the tests are in anyway, hardly optimised: the figures say whether there is more to do than before, and
+//! nothing about speed: `cargo xtask micro` times the same calls.
 //!
 //! Invariants: a figure that rose by more than a tenth fails; the figures belong to one toolchain and one processor family,
 //! and say which; only `--write` changes them.
@@ -12,7 +12,7 @@ use crate::counts::Count;
 use crate::{install, run};
 use anyhow::{Context, Result, bail};
 use serde::{Deserialize, Serialize};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 
 /// Where the figures are kept, from the root of the tree.
@@ -151,6 +151,16 @@ pub(crate) fn command(options: &Options) -> Result<bool> {
         println!("a tenth more than before: make it cheaper, or say why it is worth it and keep it with --write");
     }
     Ok(held)
+}
+
+/// Times every case with divan, in the tests called `timed`.
+pub(crate) fn time() -> Result<bool> {
+    let mut cargo = run::cargo(&["test", "--release", "--locked", "--lib", "--test", "counted"]);
+    let packages: BTreeSet<&str> = CASES.iter().map(|case| case.package).collect();
+    cargo.args(packages.iter().flat_map(|package| ["--package", package]));
+    run::check(cargo.args(["--", "--ignored", "--nocapture", "--exact", "timed", "counted::timed"]))?;
+    println!("commit {}, on {}", run::commit()?, run::machine()?);
+    Ok(true)
 }
 
 /// What a figure says beside the one before, and whether that is good enough.

@@ -59,6 +59,8 @@ enum Command {
     Bench(bench::Options),
     /// Count the instructions of the hot functions and compare them with the last time; fails on a tenth more.
     Instructions(instructions::Options),
+    /// Time the same functions in a release build.
+    Micro,
     /// Three real processes, members and publishers on all of them: order, loss, repeats, a late join, an idle node.
     ClusterSoak(soak::Options),
     /// No sticky sessions: clients of every kind behind balancers that send their requests anywhere; nothing may be lost.
@@ -102,6 +104,7 @@ fn main() -> ExitCode {
         Command::Image => image::command(),
         Command::Bench(options) => bench::command(&options),
         Command::Instructions(options) => instructions::command(&options),
+        Command::Micro => instructions::time(),
         Command::ClusterSoak(options) => soak::command(&options),
         Command::AnyNode(options) => any_node::command(&options),
         Command::Backend(options) => backend::command(&options),
