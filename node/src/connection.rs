@@ -106,6 +106,13 @@ impl Connection {
         self.direct().map_or(buffered, |wire| wire.lags())
     }
 
+    /// Whether something waits for the client, and so many `bytes` more would be beyond `queue_bytes`.
+    pub(crate) fn is_full(&self, bytes: usize, queue_bytes: usize) -> bool {
+        let wire = self.wire.as_ref().filter(|wire| wire.is_transport());
+        let waiting = wire.map_or_else(|| self.session.buffered_bytes(), Wire::behind);
+        waiting > 0 && waiting + bytes > queue_bytes
+    }
+
     /// Gives one message to the client, by whatever transport it has.
     pub(crate) fn send(&mut self, message: Message) {
         let revision = self.sid.revision();

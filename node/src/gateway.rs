@@ -36,7 +36,7 @@ use crate::{
     context::Context,
     forward::Forwarded,
     handler::{Refused, Then},
-    key::ConnKey,
+    key::{ConnKey, OwnMap},
     message::Message,
     orders::Order,
     outbox::behind_max,
@@ -224,12 +224,12 @@ pub(crate) struct Gateway {
     connections: Connections,
     sids: HashMap<Sid, ConnKey>,
     /// Sockets by their public id.
-    sockets: HashMap<ByteString, ConnKey>,
+    sockets: OwnMap<ByteString, ConnKey>,
     rooms: Rooms,
     slots: Slots,
     pending: Slab<Pending>,
     /// What the open questions of each connection weigh.
-    open: HashMap<ConnKey, usize>,
+    open: OwnMap<ConnKey, usize>,
     /// Questions whose answer is there and not told yet.
     decided: Vec<(u64, Result<Stamp, Refused>)>,
     /// What clients were asked.
@@ -292,11 +292,11 @@ impl Gateway {
             connections: Connections::default(),
             quota: quota::Quota::default(),
             sids: HashMap::new(),
-            sockets: HashMap::new(),
+            sockets: OwnMap::default(),
             rooms,
             slots,
             pending: Slab::new(),
-            open: HashMap::new(),
+            open: OwnMap::default(),
             decided: Vec::new(),
             asks: asks::Asks::default(),
             surveys: surveys::Surveys::default(),

@@ -193,7 +193,11 @@ mod tests {
     };
 
     use super::*;
-    use crate::{key::ConnKey, room::Form, transport::tcp};
+    use crate::{
+        key::ConnKey,
+        room::{Form, Saying},
+        transport::tcp,
+    };
 
     /// Two ends of a connection whose kernel takes little.
     async fn sockets() -> (TcpStream, TcpStream) {
@@ -212,7 +216,7 @@ mod tests {
 
     /// Gives a turn to the one member, as `fanout` does.
     fn turn(outbox: &mut Outbox, tcp: &Tcp, rooms: &mut Rooms, stream: StreamId, bytes: &[u8]) -> Progress {
-        rooms.append(stream.room, &Bytes::copy_from_slice(bytes), &[], None, |_| Bytes::new()).unwrap();
+        rooms.append(stream.room, &Bytes::copy_from_slice(bytes), Saying::default(), |_| Bytes::new()).unwrap();
         let (log, _) = rooms.lend(stream).unwrap();
         let (_, given) = rooms.next_member(stream, log.end()).unwrap();
         let (progress, cursor) = outbox.write_turn(tcp, stream, given, log.get(given..log.end()).unwrap());

@@ -12,15 +12,14 @@ mod stream;
 use std::collections::{HashMap, VecDeque};
 
 use bytes::Bytes;
-use bytestring::ByteString;
-use mesh::{room::RoomKey, slot::Stamp};
+use mesh::room::RoomKey;
 use protocol::socketio::{Parser, TranscodeError, transcode};
 use slab::Slab;
 use smallvec::SmallVec;
 
 use crate::{gateway::Ear, key::ConnKey};
 use stream::Marked;
-pub(crate) use stream::{Form, Log, Manner, Skip, Spoken, Stream, StreamId};
+pub(crate) use stream::{Form, Log, Manner, Saying, Skip, Spoken, Stream, StreamId};
 
 /// What the key of a room for notices has in front of the room's name: no client can say it.
 const NOTICES: char = '\u{1}';
@@ -230,7 +229,8 @@ impl Rooms {
         self.rooms.get_mut(id.0)
     }
 
-    fn stream(&self, id: StreamId) -> Option<&Stream> {
+    /// The stream of a valid id.
+    pub(crate) fn stream(&self, id: StreamId) -> Option<&Stream> {
         self.get(id.room)?.stream(id.form)
     }
 
@@ -238,8 +238,7 @@ impl Rooms {
         self.get_mut(id.room)?.stream_mut(id.form)
     }
 
-    /// Adds a frame to each stream that has members; `at` is its place in the room, if it has one, and `position`
-    /// the notice of that for those who want it.
+    /// Adds a frame to each stream that has members; `position` is the notice of its place for those who want it.
     ///
     /// # Errors
     /// The payload is none of ours and cannot be written for every parser; members with JSON get it all the same.
@@ -247,8 +246,7 @@ impl Rooms {
         &mut self,
         id: RoomId,
         payload: &Bytes,
-        except: &[ByteString],
-        at: Option<Stamp>,
+        saying: Saying<'_>,
         position: impl Fn(&RoomKey) -> Bytes,
     ) -> Result<(), TranscodeError> {
         let Some(room) = self.rooms.get_mut(id.0) else { return Ok(()) };
@@ -256,9 +254,10 @@ impl Rooms {
             if marked.turn.is_empty() {
                 self.dirty_marked.push(id);
             }
-            marked.turn.push(Spoken { at, payload: payload.clone(), except: except.to_vec() });
+            let Saying { at, except, volatile } = saying;
+            marked.turn.push(Spoken { at, payload: payload.clone(), except: except.to_vec(), volatile });
         }
-        if room.plain.say(payload, except) {
+        if room.plain.say(payload, saying) {
             self.behind.push_back(StreamId { room: id, form: Form::default() });
         }
         let mut positioned: Option<Bytes> = None;
@@ -276,7 +275,7 @@ impl Rooms {
                 Parser::Json => json.clone(),
                 Parser::MsgPack | Parser::Old => transcode(json, form.parser)?,
             };
-            if stream.say(&bytes, except) {
+            if stream.say(&bytes, saying) {
                 self.behind.push_back(StreamId { room: id, form: *form });
             }
         }

@@ -1,6 +1,7 @@
 //! Counts of one turn, added to the shared metrics once at its end.
 //!
-//! Invariants: hot paths touch only these plain integers; `flush` leaves all of them at zero.
+//! Invariants: hot paths touch only these plain integers; `flush` leaves all of them at zero, but for what a counter would have to
+//! go backwards for.
 
 use std::time::{Duration, Instant};
 
@@ -13,6 +14,8 @@ use crate::{
 #[derive(Debug, Default)]
 pub(crate) struct Tally {
     pub(crate) deliveries: u64,
+    /// Of `deliveries`, which are counted for all members when a round begins, those that were none. A round may take many turns.
+    pub(crate) skipped: u64,
     pub(crate) writes: u64,
     pub(crate) bytes_sent: u64,
     pub(crate) bytes_received: u64,
@@ -36,6 +39,8 @@ pub(crate) struct Tally {
     pub(crate) answered: Option<Instant>,
     /// Volatile events that did not go to a node.
     pub(crate) unreached: u64,
+    /// Volatile events that did not go to a client.
+    pub(crate) missed: u64,
 }
 
 impl Tally {
@@ -62,7 +67,9 @@ impl Tally {
 
     /// Adds everything to the metrics.
     pub(crate) fn flush(&mut self, metrics: &Metrics) {
-        let turn = std::mem::take(self);
+        let mut turn = std::mem::take(self);
+        self.skipped = turn.skipped.saturating_sub(turn.deliveries);
+        turn.deliveries = turn.deliveries.saturating_sub(turn.skipped);
         metrics.deliveries.inc_by(turn.deliveries);
         metrics.fanout_writes.inc_by(turn.writes);
         metrics.bytes_sent.inc_by(turn.bytes_sent);
@@ -83,6 +90,7 @@ impl Tally {
         metrics.rooms.inc_by(turn.rooms);
         metrics.interest_rooms.inc_by(turn.interest);
         metrics.dropped.of(DropReason::Unreached).inc_by(turn.unreached);
+        metrics.dropped.of(DropReason::Volatile).inc_by(turn.missed);
         for (path, stamped) in Path::ALL.iter().zip(turn.stamped) {
             if let Some(stamped) = stamped {
                 // Another node's clock may be ahead of ours.

@@ -7,7 +7,6 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use bytestring::ByteString;
 use mesh::{
     room::RoomKey,
     slot::{Answer, History, Stamp},
@@ -15,13 +14,13 @@ use mesh::{
 };
 use serde_json::json;
 
-use super::{Asker, Gateway, JoinQuestion, Pending, Question, Speaker, epochs::position};
+use super::{Asker, EVERYONE, Gateway, JoinQuestion, Pending, Question, Speaker, epochs::position};
 use crate::{
     clock, envelope,
     handler::{Ack, Joined, Outcome, Refused, Shows, Then},
     metrics::{DropReason, Path, Replay, Webhook},
     recovery::Fence,
-    room::{Form, RoomId},
+    room::{Form, RoomId, Saying},
 };
 
 impl Replay {
@@ -246,13 +245,16 @@ impl Gateway {
             let path = if frame.origin.node == self.context.node { Path::Local } else { Path::Remote };
             self.tally.note_stamp(path, frame.time_ms);
         }
-        self.append(id, &frame.payload, &frame.except, at);
+        // What is said to a whole namespace or to one socket travels as volatile, whatever its sender said.
+        let to_room = |name: &str| name != EVERYONE && self.place_of(name).is_none();
+        let volatile = frame.is_volatile() && to_room(frame.room.room());
+        self.append(id, &frame.payload, Saying { at, except: &frame.except, volatile });
     }
 
-    /// Adds a payload to a room's turn; `at` is its place in the room, if it has one.
-    pub(super) fn append(&mut self, id: RoomId, payload: &Bytes, except: &[ByteString], at: Option<Stamp>) {
-        let position = |room: &RoomKey| position(&self.context, room, at);
-        if let Err(error) = self.rooms.append(id, payload, except, at, position) {
+    /// Adds a payload to a room's turn.
+    pub(super) fn append(&mut self, id: RoomId, payload: &Bytes, saying: Saying<'_>) {
+        let position = |room: &RoomKey| position(&self.context, room, saying.at);
+        if let Err(error) = self.rooms.append(id, payload, saying, position) {
             tracing::warn!(%error, "left out a message that msgpack members could not have read");
             self.tally.dropped.push(DropReason::Mesh);
         }
@@ -264,7 +266,7 @@ impl Gateway {
         let told = self.told_place(room, stamp);
         let body = json!({"room": room.room(), "epoch": envelope::epoch(told.lineage), "offset": told.n});
         let notice = envelope::notice(room.namespace(), &self.context.names.notice("gap"), &body);
-        self.append(id, &notice, &[], None);
+        self.append(id, &notice, Saying::default());
         self.let_hear_gap(id, told);
         self.note_gap(id, stamp);
     }

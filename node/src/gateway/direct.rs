@@ -25,7 +25,7 @@ use crate::{
     handler::{Ack, Node, Socket},
     key::ConnKey,
     message::Message,
-    metrics::{DropReason, Sent},
+    metrics::Sent,
 };
 
 /// Something to do with a socket on its own thread.
@@ -142,7 +142,7 @@ impl Gateway {
     pub(crate) fn say_volatile(&mut self, asker: &Asker, packet: &Packet) -> bool {
         let busy = self.connections.get_mut(asker.key).is_none_or(|connection| connection.is_busy());
         if busy {
-            self.tally.dropped.push(DropReason::Volatile);
+            self.tally.missed += 1;
         } else {
             self.say(asker, packet);
         }

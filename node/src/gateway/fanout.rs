@@ -4,7 +4,7 @@
 //! that lags, polls, or is left out of part of it costs more; nobody is removed while the members are walked. A turn serves a
 //! limited number of members: those of a large room who are still to come get what was said meanwhile in the same write.
 
-use std::{collections::HashMap, ops::Range, rc::Rc};
+use std::{ops::Range, rc::Rc};
 
 use bytes::Bytes;
 use bytestring::ByteString;
@@ -18,7 +18,7 @@ use smallvec::SmallVec;
 use super::{Gateway, Task, quota::Allowance, turn::READ_BYTES_MAX};
 use crate::{
     connection::Connection,
-    key::ConnKey,
+    key::{ConnKey, OwnMap},
     metrics::DropReason,
     room::{Log, Room, RoomId, Rooms, Skip, StreamId},
     wire::{Line, Next, Wire},
@@ -29,14 +29,16 @@ const BATCH_MEMBERS: usize = 16;
 /// A room that has more than this for members is given to all of them in one turn: while it waited, it would only get more.
 const ROUND_BYTES: u64 = 256 * 1024;
 
-/// Parts of a log that one member must not get.
+/// Frames of a log that one member does not get: they rise, and do not overlap.
 type Skipped = SmallVec<[Range<u64>; 2]>;
 
 /// A stream as its members are served from it.
 struct Serving {
     id: StreamId,
     log: Log,
-    skips: HashMap<ConnKey, Skipped>,
+    skips: OwnMap<ConnKey, Skipped>,
+    /// Some of it is volatile.
+    has_volatile: bool,
     /// What members that poll get who were all equally far, and how far that was.
     polled: Option<(u64, Vec<(u64, Message)>)>,
     new_cursors: usize,
@@ -115,7 +117,8 @@ impl Gateway {
         let (log, deliveries) = self.rooms.lend(id)?;
         let skips = self.who_skips(id);
         self.tally.deliveries += deliveries;
-        Some(Serving { id, log, skips, polled: None, new_cursors: 0 })
+        let has_volatile = self.rooms.stream(id).is_some_and(|stream| !stream.volatile().is_empty());
+        Some(Serving { id, log, skips, has_volatile, polled: None, new_cursors: 0 })
     }
 
     /// Gives a member, who was given everything up to `given`, the rest.
@@ -123,9 +126,10 @@ impl Gateway {
     /// It is one piece with its caller down to the system call: after that the processor predicts no return.
     #[inline(always)]
     fn serve(&mut self, member: ConnKey, given: u64, serving: &mut Serving) {
-        let Serving { id, log, skips, new_cursors, .. } = serving;
+        let Serving { id, log, skips, has_volatile, new_cursors, .. } = serving;
         if (skips.is_empty() || !skips.contains_key(&member))
             && let Some(wire) = self.connections.get_mut(member).and_then(Connection::direct)
+            && !(*has_volatile && wire.lags())
             && let Some(bytes) = log.get(given..log.end())
         {
             let queue_bytes = self.settings.config.limits.queue_bytes.bytes();
@@ -136,27 +140,37 @@ impl Gateway {
         self.serve_apart(member, given, serving);
     }
 
-    /// As `serve`, for a member that polls or must not get all of it.
+    /// As `serve`, for a member that polls or does not get all of it.
     fn serve_apart(&mut self, member: ConnKey, given: u64, serving: &mut Serving) {
-        let Serving { id, log, skips, polled, .. } = serving;
+        let skipped = self.skipped_by(member, given, serving);
+        let Serving { id, log, polled, new_cursors, .. } = serving;
         let Some(connection) = self.connections.get_mut(member) else { return };
         let Some(bytes) = log.get(given..log.end()) else { return };
         let queue_bytes = self.settings.config.limits.queue_bytes.bytes();
-        let skipped = skips.get(&member).into_iter().flatten();
-        let skipped: Skipped = skipped.filter(|skip| skip.start >= given).cloned().collect();
-        self.tally.deliveries -= skipped.len() as u64;
-        if let Some(wire) = connection.direct() {
-            put_pieces(wire, log, given, &skipped);
-        } else {
-            if polled.as_ref().is_none_or(|(from, _)| *from != given) {
-                *polled = Some((given, split(bytes, given, id.form.parser)));
+        self.tally.skipped += skipped.len() as u64;
+        match connection.direct() {
+            Some(wire) if wire.lags() => {
+                for (from, piece) in pieces(log, given, &skipped) {
+                    let (next, cursor) = wire.write_turn((*id, from, piece), queue_bytes, &mut self.tally);
+                    *new_cursors += usize::from(cursor);
+                    if !matches!(next, Next::Nothing) {
+                        return follow(member, next, &mut self.tasks, &mut self.broken);
+                    }
+                }
             }
-            let messages = polled.iter().flat_map(|(_, messages)| messages);
-            for (_, message) in messages.filter(|(at, _)| !skipped.iter().any(|bytes| bytes.contains(at))) {
-                connection.session.send(message.clone());
-            }
-            if connection.session.buffered_bytes() > queue_bytes + READ_BYTES_MAX {
-                self.broken.push((member, CloseReason::SlowConsumer));
+            // Put together, so that they are one write.
+            Some(wire) => pieces(log, given, &skipped).for_each(|(_, piece)| wire.own().extend_from_slice(piece)),
+            None => {
+                if polled.as_ref().is_none_or(|(from, _)| *from != given) {
+                    *polled = Some((given, split(bytes, given, id.form.parser)));
+                }
+                let messages = polled.iter().flat_map(|(_, messages)| messages);
+                for (_, message) in messages.filter(|(at, _)| !is_skipped(&skipped, *at)) {
+                    connection.session.send(message.clone());
+                }
+                if connection.session.buffered_bytes() > queue_bytes + READ_BYTES_MAX {
+                    self.broken.push((member, CloseReason::SlowConsumer));
+                }
             }
         }
         if !std::mem::replace(&mut connection.dirty, true) {
@@ -164,9 +178,28 @@ impl Gateway {
         }
     }
 
+    /// What a member does not get from `given` on: what is not for it and, if its queue is full, what is volatile.
+    fn skipped_by(&mut self, member: ConnKey, given: u64, serving: &Serving) -> Skipped {
+        let is_due = |bytes: &&Range<u64>| bytes.start >= given;
+        let mut skipped: Skipped = serving.skips.get(&member).into_iter().flatten().filter(is_due).cloned().collect();
+        let bytes = serving.log.get(given..serving.log.end()).map_or(0, <[u8]>::len);
+        let queue_bytes = self.settings.config.limits.queue_bytes.bytes();
+        if serving.has_volatile
+            && self.connections.get(member).is_some_and(|connection| connection.is_full(bytes, queue_bytes))
+            && let Some(stream) = self.rooms.stream(serving.id)
+        {
+            let left_out = skipped.len();
+            skipped.extend(stream.volatile().iter().filter(is_due).cloned());
+            skipped.sort_by_key(|bytes| bytes.start);
+            skipped.dedup();
+            self.tally.missed += (skipped.len() - left_out) as u64;
+        }
+        skipped
+    }
+
     /// Which members must not get which parts of a stream's log.
-    fn who_skips(&self, id: StreamId) -> HashMap<ConnKey, Skipped> {
-        let mut skips: HashMap<ConnKey, Skipped> = HashMap::new();
+    fn who_skips(&self, id: StreamId) -> OwnMap<ConnKey, Skipped> {
+        let mut skips: OwnMap<ConnKey, Skipped> = OwnMap::default();
         let Some(room) = self.rooms.get(id.room) else { return skips };
         let Some(stream) = room.stream(id.form) else { return skips };
         for Skip { except, bytes } in stream.skips() {
@@ -258,12 +291,15 @@ fn members_of<'a>(rooms: &'a Rooms, namespace: &str, name: &str) -> impl Iterato
     rooms.find(&RoomKey::new(namespace, name)).and_then(|id| rooms.get(id)).into_iter().flat_map(Room::members)
 }
 
-/// What a log has from `given` on and is not skipped, as this member's own bytes. `skipped` rises and does not overlap.
-fn put_pieces(wire: &mut Wire, log: &Log, given: u64, skipped: &[Range<u64>]) {
+/// What a log has from `given` on and is not skipped, each piece with where it starts.
+fn pieces<'a>(log: &'a Log, given: u64, skipped: &'a Skipped) -> impl Iterator<Item = (u64, &'a [u8])> {
     let (begins, ends) = (skipped.iter().map(|skip| skip.start), skipped.iter().map(|skip| skip.end));
-    for (from, to) in std::iter::once(given).chain(ends).zip(begins.chain([log.end()])) {
-        wire.own().extend_from_slice(log.get(from..to).unwrap_or_default());
-    }
+    let between = std::iter::once(given).chain(ends).zip(begins.chain([log.end()]));
+    between.filter(|(from, to)| from < to).filter_map(|(from, to)| Some((from, log.get(from..to)?)))
+}
+
+fn is_skipped(skipped: &Skipped, at: u64) -> bool {
+    skipped.get(skipped.partition_point(|bytes| bytes.end <= at)).is_some_and(|bytes| bytes.contains(&at))
 }
 
 /// The messages of a log from `given` on and where each starts, for members that poll.

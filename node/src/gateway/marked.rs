@@ -42,7 +42,7 @@ struct Told {
 /// By form, and by how far members were.
 type Made = HashMap<Form, HashMap<Positions, Told>>;
 
-/// Events of a turn that one member must not get.
+/// Events of a turn that one member does not get, rising.
 type Skipped = SmallVec<[usize; 2]>;
 
 impl Gateway {
@@ -58,10 +58,13 @@ impl Gateway {
         let positions = room.marked().any(|(_, positions)| positions).then_some(&*self.context);
         let said: Vec<Said<'_>> = turn.iter().map(|spoken| Said::new(&room.key, spoken, positions)).collect();
         let queue_bytes = self.settings.config.limits.queue_bytes.bytes();
+        let has_volatile = turn.iter().any(|spoken| spoken.volatile);
+        let bytes = turn.iter().map(|spoken| spoken.payload.len()).sum();
         let (namespace, mut made) = (room.key.namespace(), Made::default());
         for (key, positions) in room.marked() {
             let Some(connection) = self.connections.get_mut(key) else { continue };
             let form = Form { parser: connection.parser(), positions };
+            let is_full = has_volatile && connection.is_full(bytes, queue_bytes);
             let socket = connection.socket_mut(namespace);
             let Some(session) = socket.and_then(|socket| socket.recovery.as_deref_mut()) else { continue };
             let skipped = left_out.get(&key).map_or(&[][..], SmallVec::as_slice);
@@ -69,6 +72,9 @@ impl Gateway {
                 given(&said, skipped).for_each(|said| back.hold(id, said.spoken));
                 continue;
             }
+            let with_volatile = is_full.then(|| and_volatile(skipped, &turn));
+            self.tally.missed += with_volatile.as_ref().map_or(0, |all| all.len() - skipped.len()) as u64;
+            let skipped = with_volatile.as_deref().unwrap_or(skipped);
             let frames = frames_for(session, &said, skipped, form, &mut made);
             if frames.is_empty() {
                 continue;
@@ -119,8 +125,13 @@ impl Said<'_> {
     }
 }
 
+/// What a member whose queue is full does not get.
+fn and_volatile(skipped: &[usize], turn: &[Spoken]) -> Skipped {
+    (0..turn.len()).filter(|at| turn[*at].volatile || skipped.binary_search(at).is_ok()).collect()
+}
+
 fn given<'a>(said: &'a [Said<'a>], skipped: &'a [usize]) -> impl Iterator<Item = &'a Said<'a>> {
-    said.iter().enumerate().filter(|(at, _)| !skipped.contains(at)).map(|(_, said)| said)
+    said.iter().enumerate().filter(|(at, _)| skipped.binary_search(at).is_err()).map(|(_, said)| said)
 }
 
 /// What a member gets of a turn; it is as far as that from then on.

@@ -19,7 +19,13 @@ use mesh::{
 use serde_json::value::RawValue;
 
 use super::{Asker, Gateway, HISTORY_WEIGHT, Question};
-use crate::{clock, envelope, handler::Identity, key::ConnKey, message::Message, room::RoomId};
+use crate::{
+    clock, envelope,
+    handler::Identity,
+    key::ConnKey,
+    message::Message,
+    room::{RoomId, Saying},
+};
 
 /// What others see of a socket: `Member` of `interface.md` 1.1.
 #[derive(serde::Serialize)]
@@ -153,7 +159,7 @@ impl Gateway {
         self.deliver_room(id);
         let event = self.context.names.notice(if change.joined { "joined" } else { "left" });
         let notice = envelope::member_notice(room, &event, &change.member.body);
-        self.append(notices, &notice, &[], None);
+        self.append(notices, &notice, Saying::default());
     }
 
     fn is_onlooker(&self, id: RoomId, key: ConnKey) -> bool {

@@ -350,7 +350,12 @@ fn merged(missed: Vec<(RoomId, Vec<Arc<Frame>>)>) -> Vec<(RoomId, Spoken)> {
         let (id, frames) = &mut rooms[at];
         if let Some(frame) = frames.next() {
             let stamp = Stamp { lineage: frame.lineage, n: frame.n };
-            let spoken = Spoken { at: Some(stamp), payload: frame.payload.clone(), except: frame.except.clone() };
+            let spoken = Spoken {
+                at: Some(stamp),
+                payload: frame.payload.clone(),
+                except: frame.except.clone(),
+                volatile: false,
+            };
             all.push((*id, spoken));
         }
     }

@@ -74,6 +74,17 @@ pub(super) struct Marked {
     pub(super) turn: Vec<Spoken>,
 }
 
+/// How a frame is said.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct Saying<'a> {
+    /// Its place in the room; `None` = it has none.
+    pub(crate) at: Option<Stamp>,
+    /// Names that must not get it.
+    pub(crate) except: &'a [ByteString],
+    /// A member whose queue is full misses it (`mesh.md` (i)).
+    pub(crate) volatile: bool,
+}
+
 /// What marked members get at the end of this turn.
 #[derive(Clone, Debug)]
 pub(crate) struct Spoken {
@@ -82,6 +93,8 @@ pub(crate) struct Spoken {
     pub(crate) payload: Bytes,
     /// Names that must not get it.
     pub(crate) except: Vec<ByteString>,
+    /// As [`Saying::volatile`].
+    pub(crate) volatile: bool,
 }
 
 /// Bytes that somebody has not been given yet; positions count all that the stream ever said.
@@ -125,6 +138,8 @@ pub(crate) struct Stream {
     given: u64,
     log: Log,
     skips: Vec<Skip>,
+    /// The frames of the log that a member may miss.
+    volatile: Vec<Range<u64>>,
     /// Frames that no member was given yet.
     frames: u64,
     pub(super) cursors: usize,
@@ -164,7 +179,7 @@ impl Stream {
     }
 
     /// Adds a frame if there are members; whether the stream has to be queued to be served.
-    pub(super) fn say(&mut self, payload: &[u8], except: &[ByteString]) -> bool {
+    pub(super) fn say(&mut self, payload: &[u8], Saying { except, volatile, .. }: Saying<'_>) -> bool {
         if self.members.is_empty() {
             return false;
         }
@@ -173,6 +188,9 @@ impl Stream {
         self.frames += 1;
         if !except.is_empty() {
             self.skips.push(Skip { except: except.to_vec(), bytes: from..self.log.end() });
+        }
+        if volatile {
+            self.volatile.push(from..self.log.end());
         }
         !std::mem::replace(&mut self.queued, true)
     }
@@ -185,6 +203,11 @@ impl Stream {
     /// What some members must not get.
     pub(crate) fn skips(&self) -> &[Skip] {
         &self.skips
+    }
+
+    /// What a member whose queue is full does not get.
+    pub(crate) fn volatile(&self) -> &[Range<u64>] {
+        &self.volatile
     }
 
     /// The bytes of this stretch, for a cursor.
@@ -230,6 +253,7 @@ impl Stream {
         self.backwards ^= self.given == end;
         self.hand = if self.backwards { usize::MAX } else { 0 };
         self.skips.retain(|skip| skip.bytes.start >= self.given);
+        self.volatile.retain(|bytes| bytes.start >= self.given);
         if self.cursors == 0 {
             self.log.forget_before(self.given);
         } else if self.log.bytes.len() > 2 * log_bytes_max {

@@ -4,6 +4,9 @@
 
 use protocol::socketio::{Args, Packet};
 
+use bytestring::ByteString;
+use mesh::slot::Stamp;
+
 use super::*;
 
 const fn member(index: u32) -> ConnKey {
@@ -27,8 +30,12 @@ fn msgpack(room: RoomId) -> StreamId {
     StreamId { room, form: Parser::MsgPack.into() }
 }
 
+fn but(except: &[ByteString]) -> Saying<'_> {
+    Saying { except, ..Saying::default() }
+}
+
 fn append(rooms: &mut Rooms, id: RoomId, payload: &'static [u8], except: &[ByteString]) {
-    rooms.append(id, &Bytes::from_static(payload), except, None, nowhere).unwrap();
+    rooms.append(id, &Bytes::from_static(payload), but(except), nowhere).unwrap();
 }
 
 /// Serves up to `most` members; who they are, and what each gets.
@@ -180,7 +187,7 @@ fn every_parser_in_use_has_the_turn_in_its_own_bytes() {
     let id = room(&mut rooms, &[Parser::MsgPack, Parser::Json, Parser::MsgPack]);
     let packets = [event(r#"["first",1]"#), event(r#"["second",{"x":[null,"é"]}]"#)];
     for (packet, except) in packets.iter().zip([vec![], vec!["me".into()]]) {
-        rooms.append(id, &frames(std::slice::from_ref(packet), Parser::Json).into(), &except, None, nowhere).unwrap();
+        rooms.append(id, &frames(std::slice::from_ref(packet), Parser::Json).into(), but(&except), nowhere).unwrap();
     }
     assert_eq!((rooms.next_behind(), rooms.next_behind()), (Some(json(id)), Some(msgpack(id))));
     for stream in [json(id), msgpack(id)] {
@@ -197,13 +204,13 @@ fn a_stream_without_members_costs_nothing() {
     let mut rooms = Rooms::new(1024);
     let id = room(&mut rooms, &[Parser::MsgPack]);
     let payload: Bytes = frames(&[event(r#"["e"]"#)], Parser::Json).into();
-    rooms.append(id, &payload, &[], None, nowhere).unwrap();
+    rooms.append(id, &payload, Saying::default(), nowhere).unwrap();
     assert!(said(&mut rooms, json(id)).is_none(), "nobody reads JSON");
     end(&mut rooms, msgpack(id), 1);
     assert!(rooms.get_mut(id).unwrap().insert(member(7), Form::default()));
     forget(&mut rooms, id, 0);
     assert!(rooms.log(msgpack(id), 0, 4).is_some(), "somebody still reads the log");
-    rooms.append(id, &payload, &[], None, nowhere).unwrap();
+    rooms.append(id, &payload, Saying::default(), nowhere).unwrap();
     assert!(said(&mut rooms, msgpack(id)).is_none(), "no member is left");
     rooms.release(msgpack(id));
     assert!(rooms.get(id).unwrap().stream(Parser::MsgPack.into()).is_none());
@@ -214,8 +221,8 @@ fn a_stream_without_members_costs_nothing() {
 fn a_payload_that_is_none_of_ours_is_left_out_of_msgpack_alone() {
     let mut rooms = Rooms::new(1024);
     let id = room(&mut rooms, &[Parser::Json, Parser::MsgPack]);
-    rooms.append(id, &Bytes::from_static(b"\x81\x024?"), &[], None, nowhere).unwrap_err();
-    rooms.append(id, &frames(&[event(r#"["e"]"#)], Parser::Json).into(), &[], None, nowhere).unwrap();
+    rooms.append(id, &Bytes::from_static(b"\x81\x024?"), Saying::default(), nowhere).unwrap_err();
+    rooms.append(id, &frames(&[event(r#"["e"]"#)], Parser::Json).into(), Saying::default(), nowhere).unwrap();
     assert_eq!((rooms.next_behind(), rooms.next_behind()), (Some(json(id)), Some(msgpack(id))));
     assert_eq!(said(&mut rooms, msgpack(id)).unwrap().0, frames(&[event(r#"["e"]"#)], Parser::MsgPack));
 }
@@ -231,8 +238,8 @@ fn events_follow_their_position_for_those_who_asked_until_they_leave() {
     assert!(!room.insert(member(2), Form::default()), "a program takes it in once more");
     assert_eq!((room.members().count(), room.forms().len()), (2, 2));
     let payload = frames(&[event(r#"["e",1]"#)], Parser::Json).into();
-    rooms.append(id, &payload, &[], Some(Stamp { lineage: 10, n: 7 }), nowhere).unwrap();
-    rooms.append(id, &payload, &["me".into()], None, nowhere).unwrap();
+    rooms.append(id, &payload, Saying { at: Some(Stamp { lineage: 10, n: 7 }), ..Saying::default() }, nowhere).unwrap();
+    rooms.append(id, &payload, but(&["me".into()]), nowhere).unwrap();
     let positioned = StreamId { room: id, form: positions };
     assert_eq!(said(&mut rooms, json(id)).unwrap().0, payload.repeat(2));
     let placed = [nowhere(&RoomKey::new("/", "a")), payload].concat();

@@ -3,7 +3,7 @@
 //! They are real sessions with a socket in a room each; their clients poll, and what would go over HTTP is handed over. Time is
 //! the test's own, so that minutes pass as fast as the work in them is done. A million:
 //!
-//! `CROWD=1000000 cargo test --release -p node --lib crowd -- --nocapture`
+//! `CROWD=1000000 cargo test --release -p node --lib a_crowd -- --nocapture`
 
 use std::time::Duration;
 
@@ -99,6 +99,21 @@ fn a_turn_after_news_serves_part_of_a_large_room_or_many_small_ones() {
         crowd.gateway.turn(crowd.now);
         assert_eq!(crowd.clients.iter_mut().filter_map(|(_, poll)| answer(poll)).count(), served, "{rooms} rooms");
     }
+}
+
+#[test]
+fn a_publisher_whose_turn_comes_late_does_not_count_deliveries_backwards() {
+    let mut crowd = Crowd::with_capacity(200);
+    (0..200).for_each(|_| crowd.enter(0));
+    let (sid, mut counted) = (crowd.clients[100].0, vec![0]);
+    for said in [r#"{"room":"r0","event":"e"}"#, r#"{"room":"r0","event":"e","echo":true}"#] {
+        crowd.post(&sid, format!(r#"42["room:publish",{said}]"#).into());
+        for _ in 0..4 {
+            crowd.gateway.turn(crowd.now);
+            counted.push(crowd.gateway.context.metrics.deliveries.get());
+        }
+    }
+    assert!(counted.is_sorted() && counted.last() == Some(&399), "{counted:?}");
 }
 
 #[test]

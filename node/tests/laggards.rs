@@ -1,0 +1,87 @@
+//! A member that does not read, in a room that says much that is volatile (`mesh.md` (i)): the real program over real sockets.
+//!
+//! Invariants checked: it misses volatile messages and nothing else, and is not cut off for them; whoever reads misses nothing.
+
+#![allow(clippy::unwrap_used, clippy::wildcard_enum_match_arm, reason = "a test may panic")]
+
+mod support;
+
+use support::{
+    metric,
+    node::Node,
+    until,
+    wire::{Frame, WebSocket, exchange, get, polling, post},
+};
+
+/// Together beyond what anybody may be behind.
+const MESSAGES: usize = 400;
+const BYTES: usize = 16 * 1024;
+/// Every so many-th message has an order.
+const ORDERED_EVERY: usize = 50;
+const JOIN: &str = r#"420["room:join",{"room":"r"}]"#;
+
+/// Publishes them all; the publisher is a member that reads. The last one goes to the whole namespace.
+fn talk(node: &Node) {
+    let mut publisher = WebSocket::connected(node.clients);
+    publisher.ask("room:join", r#"{"room":"r"}"#);
+    let filler = "x".repeat(BYTES);
+    for n in 0..MESSAGES {
+        let volatile = !n.is_multiple_of(ORDERED_EVERY);
+        let publish =
+            format!(r#"{{"room":"r","event":"m","args":[{n},"{filler}"],"volatile":{volatile},"echo":true}}"#);
+        publisher.text(&format!(r#"42["room:publish",{publish}]"#));
+        assert_eq!(number(&text(&mut publisher)), Some(n));
+    }
+    publisher.ask("room:publish", &format!(r#"{{"event":"m","args":[{MESSAGES},"{filler}"]}}"#));
+}
+
+fn text(socket: &mut WebSocket) -> String {
+    match socket.packet() {
+        Frame::Text(text) => text,
+        other => panic!("{other:?} instead of a message"),
+    }
+}
+
+fn number(packet: &str) -> Option<usize> {
+    packet.strip_prefix(r#"42["m","#)?.split(',').next()?.parse().ok()
+}
+
+/// Lets the room talk, and then the laggard read its `next` packets.
+fn misses_only_what_is_volatile(node: &Node, mut next: impl FnMut() -> String) {
+    talk(node);
+    let mut got = Vec::new();
+    while got.last() != Some(&MESSAGES) {
+        got.extend(next().split('\u{1e}').filter_map(number));
+    }
+    let ordered = got.iter().copied().filter(|n| n.is_multiple_of(ORDERED_EVERY));
+    assert!(got.is_sorted_by(|a, b| a < b) && ordered.eq((0..=MESSAGES).step_by(ORDERED_EVERY)), "{got:?}");
+    assert!(got.contains(&1) && got.len() < MESSAGES / 2, "{got:?}");
+    let missed = f64::from(u32::try_from(MESSAGES + 1 - got.len()).unwrap());
+    until("the count", || metric(node, r#"starling_dropped_total{reason="volatile"}"#) == missed);
+    node.stop().unwrap();
+}
+
+#[test]
+fn a_websocket_with_a_full_queue_misses_what_is_volatile_with_or_without_recovery() {
+    for connect in ["40", r#"40{"recovery":true}"#] {
+        let node = Node::start_with(&[]);
+        let (mut laggard, _) = WebSocket::session(node.clients);
+        for said in [connect, JOIN] {
+            laggard.text(said);
+            text(&mut laggard);
+        }
+        misses_only_what_is_volatile(&node, || text(&mut laggard));
+    }
+}
+
+#[test]
+fn a_client_that_does_not_poll_misses_what_is_volatile() {
+    let node = Node::start_with(&[]);
+    let query = polling(node.clients);
+    let poll = || exchange(node.clients, &get(&query)).unwrap().body;
+    for said in ["40", JOIN] {
+        exchange(node.clients, &post(&query, said.as_bytes())).unwrap();
+        poll();
+    }
+    misses_only_what_is_volatile(&node, poll);
+}
