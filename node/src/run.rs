@@ -105,6 +105,11 @@ async fn turns(shard: &Rc<Shard>) {
         for task in shard.turn(now) {
             start(shard, task);
         }
+        // There are as many shards as cores, and every message passes the mesh's thread several times: it must not wait behind the
+        // members of a large room. Where nobody waits for this core the call returns at once.
+        if shard.context().mesh.is_some() && shard.has_more() {
+            std::thread::yield_now();
+        }
     }
 }
 
