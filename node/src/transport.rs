@@ -13,6 +13,8 @@ use http_body_util::Full;
 use mesh::wire::forward::{Content, Word};
 use protocol::engine::{Revision, session::Refusal, v3::jsonp};
 
+use crate::{context::Context, metrics::RejectReason};
+
 /// Bytes a second that whatever a client has begun to send must come with (`reliability.md` 4.4).
 const RATE_MIN: f64 = 1_024.0;
 /// The packet that answers a poll without saying anything (`protocol.md` 2), and the same for an old client (8).
@@ -24,6 +26,11 @@ const CONTENT_TEXT: &str = "text/plain; charset=UTF-8";
 const CONTENT_HTML: &str = "text/html";
 const CONTENT_JSON: &str = "application/json";
 const CONTENT_SCRIPT: &str = "text/javascript; charset=UTF-8";
+
+/// The limit that a message of more than `max` bytes is beyond: only who is in no namespace may say less than all.
+fn beyond(max: usize, context: &Context) -> RejectReason {
+    if max < context.settings().session.max_payload { RejectReason::ConnectBytes } else { RejectReason::Payload }
+}
 
 /// Body of every answer of the client port.
 pub(crate) type Body = Full<Bytes>;

@@ -272,9 +272,54 @@ fn a_connection_says_little_before_it_joins_a_namespace() {
 
     let query = polling(node.clients);
     assert_eq!(exchange(node.clients, &post(&query, &[b'4'; 3_000])).unwrap().status, 413);
+    counts(&node, "connect_bytes", 2.0);
     assert_eq!(exchange(node.clients, &post(&query, b"40")).unwrap().body, "ok");
     let large = format!(r#"42["x","{}"]"#, "x".repeat(3_000));
     assert_eq!(exchange(node.clients, &post(&query, large.as_bytes())).unwrap().body, "ok");
+    node.stop().unwrap();
+}
+
+#[test]
+fn what_is_beyond_a_limit_of_size_is_counted_under_its_word() {
+    let node = Node::start_with(&[
+        ("STARLING_SOCKETIO__MAX_PAYLOAD", "2KiB"),
+        ("STARLING_LIMITS__CONNECT_BYTES", "1KiB"),
+        ("STARLING_LIMITS__ATTACHMENTS", "1"),
+        ("STARLING_LIMITS__JSON_DEPTH", "8"),
+        ("STARLING_LIMITS__PACKETS_PER_POLL", "16"),
+    ]);
+    let large = format!(r#"42["x","{}"]"#, "x".repeat(3_000));
+    let deep = format!(r#"42["x",{}{}]"#, "[".repeat(8), "]".repeat(8));
+    for (text, code, words, reason) in [
+        (&*large, 1009, "", "payload"),
+        (r#"452-["x"]"#, 1002, "parse_error", "attachments"),
+        (&deep, 1002, "parse_error", "json_depth"),
+    ] {
+        let mut socket = WebSocket::connected(node.clients);
+        socket.text(text);
+        is_closed(&mut socket, code, words);
+        counts(&node, reason, 1.0);
+    }
+
+    let query = polling(node.clients);
+    assert_eq!(exchange(node.clients, &post(&query, b"40")).unwrap().body, "ok");
+    assert_eq!(exchange(node.clients, &post(&query, large.as_bytes())).unwrap().status, 413);
+    counts(&node, "payload", 2.0);
+    let many = ["42[\"x\"]"; 17].join("\u{1e}");
+    assert_eq!(exchange(node.clients, &post(&query, many.as_bytes())).unwrap().status, 400);
+    counts(&node, "packets", 1.0);
+    node.stop().unwrap();
+}
+
+#[test]
+fn a_full_node_says_so_and_has_a_place_again_when_somebody_does_not_come_in() {
+    let node = Node::start_with(&[("STARLING_LIMITS__CONNECTIONS", "2"), ("STARLING_SOCKETIO__CONNECT_TIMEOUT", "2s")]);
+    let (_member, _silent) = (WebSocket::connected(node.clients), WebSocket::session(node.clients));
+    let (answer, _) = ask(&node, &upgrade(FRESH_WEBSOCKET, &[]));
+    assert_eq!((answer.status, answer.header("retry-after")), (503, Some("5")));
+    counts(&node, "connections", 1.0);
+    counts(&node, "connect_timeout", 1.0);
+    until("a place", || ask(&node, &upgrade(FRESH_WEBSOCKET, &[])).0.status == 101);
     node.stop().unwrap();
 }
 
@@ -313,6 +358,10 @@ fn a_message_comes_in_few_pieces_and_in_time() {
     }
     is_closed(&mut socket, 1008, "");
     counts(&node, "fragments", 1.0);
+    let mut quick = WebSocket::connected(node.clients);
+    quick.raw(&[frame(0x01, b"4"), frame(0x00, b"").repeat(7), frame(0x80, &text.as_bytes()[1..])].concat());
+    is_closed(&mut quick, 1008, "");
+    counts(&node, "fragments", 2.0);
     is_closed(&mut slow, 1008, "");
     counts(&node, "assembly", 1.0);
 

@@ -203,7 +203,7 @@ async fn pass_on(context: &Context, pipe: &Pipe, body: &mut Paced<impl Source>) 
 }
 
 fn blame(context: &Context) -> impl Fn(NoBody) -> Failed {
-    |why| Failed::Body(why.answer(&context.metrics))
+    |why| Failed::Body(why.answer(context))
 }
 
 /// The owner's answer, whose first piece may be here; the last word of it within `longest`.

@@ -11,7 +11,13 @@ use protocol::{
 use tokio::sync::oneshot;
 
 use super::{Gateway, Task, reply};
-use crate::{clock, message::Message, metrics::Source, peers::note_dropped, transport::PollReply};
+use crate::{
+    clock,
+    message::Message,
+    metrics::{RejectReason, Source},
+    peers::note_dropped,
+    transport::PollReply,
+};
 
 impl Gateway {
     /// Handles one message of another thread.
@@ -106,6 +112,9 @@ impl Gateway {
     fn handle_post(&mut self, sid: &Sid, body: bytes::Bytes, to: oneshot::Sender<PollReply>, now: Instant) {
         self.tally.bytes_received += body.len() as u64;
         let handled = self.with_session(sid, now, |session| session.handle_post(body, now));
+        if handled == Some(Err(Refusal::BAD_REQUEST)) {
+            self.tally.rejected.push(RejectReason::Packets);
+        }
         reply(to, handled.unwrap_or(Err(Refusal::UNKNOWN_SID)).map_or_else(PollReply::from, |()| PollReply::ok()));
     }
 

@@ -10,7 +10,11 @@ use std::{
 };
 
 use mesh::wire::message::Refusal;
-use protocol::{engine::session::CloseReason, sid::Sid};
+use protocol::{
+    engine::session::CloseReason,
+    sid::Sid,
+    socketio::{DecodeError, JsonError},
+};
 
 use super::Gateway;
 use crate::{conduct::Verdict, handler::Refused, key::ConnKey, metrics::RejectReason, pressure::Level, wire::Line};
@@ -21,6 +25,18 @@ const RELIEVE_EVERY: Duration = Duration::from_millis(500);
 const RELIEF_SHARE: usize = 8;
 /// Who is behind by less frees too little to be given up for it.
 const BEHIND_MIN: usize = 16 * 1024;
+
+/// The limit that a packet is beyond, if that is what is wrong with it.
+#[expect(clippy::wildcard_enum_match_arm, reason = "all else is malformed, at any size")]
+pub(super) fn broken_limit(error: DecodeError) -> Option<RejectReason> {
+    match error {
+        DecodeError::TooManyAttachments { .. } => Some(RejectReason::Attachments),
+        DecodeError::Json(JsonError::TooDeep { .. }) => Some(RejectReason::JsonDepth),
+        DecodeError::EventNameTooLong { .. } => Some(RejectReason::BadRequest),
+        DecodeError::TooLarge { .. } => Some(RejectReason::Payload),
+        _ => None,
+    }
+}
 
 impl Gateway {
     /// Counts a message that came; `false` if it ended its connection.

@@ -27,7 +27,7 @@ use crate::{
     context::low_generation,
     handler::{Departure, Layer},
     key::ConnKey,
-    metrics,
+    metrics::{self, RejectReason},
     transport::{PollReply, tcp::Tcp},
     wire::{Line, Wire},
 };
@@ -298,6 +298,7 @@ impl Gateway {
         }
         if reason == CloseReason::SlowConsumer {
             metrics.slow_consumers_closed.inc();
+            self.tally.rejected.push(RejectReason::SlowConsumer);
         }
     }
 
@@ -340,6 +341,7 @@ impl Gateway {
             connection.conduct.forget(now);
             if connection.connecting_since.is_some_and(|since| since + patience <= now) {
                 connection.connecting_since = None;
+                self.tally.rejected.push(RejectReason::ConnectTimeout);
                 self.close(key, CloseReason::ConnectTimeout, now);
             } else if !self.expire(key, now)
                 && !self.give_up_assembly(key, now)

@@ -15,7 +15,7 @@ use protocol::{
 use serde_json::value::RawValue;
 use smallvec::SmallVec;
 
-use super::{Asker, EVERYONE, Entry, Gateway, Pending, Question};
+use super::{Asker, EVERYONE, Entry, Gateway, Pending, Question, limits::broken_limit};
 use crate::{
     admission::BARRED,
     clock,
@@ -48,6 +48,7 @@ impl Gateway {
             Ok(None) => self.note_assembly(key, now),
             Err(error) => {
                 tracing::debug!(%error, "closing a connection that does not speak Socket.IO");
+                self.tally.rejected.extend(broken_limit(error));
                 self.refuse_packet(key, now);
             }
         }

@@ -155,6 +155,11 @@ label! {
         Memory = "memory", "Memory is short.";
         Descriptors = "descriptors", "Descriptors are short.";
         ConnectBytes = "connect_bytes", "More than `limits.connect_bytes` before a namespace was joined.";
+        ConnectTimeout = "connect_timeout", "No namespace was joined within `socketio.connect_timeout`.";
+        Attachments = "attachments", "A packet with more than `limits.attachments`.";
+        JsonDepth = "json_depth", "A packet nested deeper than `limits.json_depth`.";
+        Packets = "packets", "A POST with more than `limits.packets_per_poll`, or with something that is no packet.";
+        SlowConsumer = "slow_consumer", "A client too far behind: `limits.queue_bytes`, `limits.lag_timeout`.";
         Assembly = "assembly", "The rest of a message did not come in time.";
         Fragments = "fragments", "A message in more pieces than `limits.fragments`.";
         Body = "body", "The body of a request did not come in time.";
@@ -168,7 +173,7 @@ label! {
         Origin = "origin", "The origin may not connect.";
         Namespaces = "namespaces", "`limits.namespaces` is reached.";
         Rooms = "rooms", "`limits.rooms_per_socket` is reached.";
-        BadRequest = "bad_request", "A built-in event with a wrong argument.";
+        BadRequest = "bad_request", "A built-in event with a wrong argument, or a name beyond `limits.name_bytes`.";
         Unauthorized = "unauthorized", "Nobody is signed in, and would have to be.";
         Forbidden = "forbidden", "It is not allowed.";
         NotMember = "not_member", "Only members may do this.";

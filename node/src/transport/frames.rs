@@ -16,6 +16,8 @@ pub(super) struct Frames {
     missing: u64,
     /// Frames of the message that is not complete.
     fragments: usize,
+    /// Frames of the message that had most.
+    most: usize,
     /// The frame under way is a message's, or part of one; and its last.
     data: bool,
     last: bool,
@@ -40,6 +42,7 @@ impl Frames {
                 self.data = self.header[0] & 0x08 == 0;
                 self.last = self.header[0] & 0x80 != 0;
                 self.fragments += usize::from(self.data);
+                self.most = self.most.max(self.fragments);
                 let masked = self.header[1] & 0x80 != 0;
                 self.missing = length.saturating_add(if masked { MASK } else { 0 });
                 self.have = 0;
@@ -48,9 +51,9 @@ impl Frames {
         }
     }
 
-    /// Frames of the message that is not complete; its last is not waited for.
-    pub(super) fn fragments(&self) -> usize {
-        self.fragments
+    /// Frames of the message that had most, complete or not.
+    pub(super) fn most_fragments(&self) -> usize {
+        self.most
     }
 
     /// Whether nothing is incomplete.
@@ -117,8 +120,9 @@ mod tests {
     #[test]
     fn fragments_are_counted_until_the_last_and_a_ping_between_them_is_none() {
         let stream = [frame(0x01, 3), frame(0x89, 5), frame(0x00, 0), frame(0x00, 200)].concat();
-        assert_eq!(after(&stream).fragments(), 3);
-        assert!(after(&[stream, frame(0x80, 1)].concat()).is_at_rest());
+        assert_eq!(after(&stream).most_fragments(), 3);
+        let ended = after(&[stream, frame(0x80, 1), frame(0x81, 1)].concat());
+        assert_eq!((ended.most_fragments(), ended.is_at_rest()), (4, true));
     }
 
     proptest! {
@@ -139,7 +143,7 @@ mod tests {
             }
             // What is left over of earlier headers in the buffer says nothing.
             let whole = after(&stream);
-            prop_assert_eq!((frames.fragments(), frames.is_at_rest()), (whole.fragments(), whole.is_at_rest()));
+            prop_assert_eq!((frames.most_fragments(), frames.is_at_rest()), (whole.most_fragments(), whole.is_at_rest()));
         }
     }
 }

@@ -19,14 +19,8 @@ use tokio::{
     time::{Instant, timeout_at},
 };
 
-use super::{PollReply, RATE_MIN};
-use crate::{
-    clock,
-    forward::edge,
-    message::Message,
-    metrics::{Metrics, RejectReason},
-    shard::Shard,
-};
+use super::{PollReply, RATE_MIN, beyond};
+use crate::{clock, context::Context, forward::edge, message::Message, metrics::RejectReason, shard::Shard};
 
 /// Where a session lives.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -74,7 +68,7 @@ pub(crate) async fn post(shard: &Rc<Shard>, at: u8, sid: Sid, body: impl Source)
     let context = shard.context();
     let body = match read_body(body, max, context.settings().config.limits.body_timeout).await {
         Ok(body) => body,
-        Err(why) => return why.answer(&context.metrics),
+        Err(why) => return why.answer(context),
     };
     open.over = true;
     let (reply, answer) = oneshot::channel();
@@ -165,18 +159,25 @@ impl Source for Incoming {
 
 /// Why there is no body.
 pub(crate) enum NoBody {
-    Refused(Refusal),
+    /// It broke off.
+    Broken,
+    /// It has more than so many bytes.
+    Beyond(usize),
     /// It came too slowly.
     Late,
 }
 
 impl NoBody {
     /// What its client is told.
-    pub(crate) fn answer(self, metrics: &Metrics) -> PollReply {
+    pub(crate) fn answer(self, context: &Context) -> PollReply {
         match self {
-            NoBody::Refused(refusal) => refusal.into(),
+            NoBody::Broken => Refusal::EMPTY.into(),
+            NoBody::Beyond(max) => {
+                context.metrics.rejected.of(beyond(max, context)).inc();
+                Refusal::TOO_LARGE.into()
+            }
             NoBody::Late => {
-                metrics.rejected.of(RejectReason::Body).inc();
+                context.metrics.rejected.of(RejectReason::Body).inc();
                 PollReply::timed_out()
             }
         }
@@ -199,7 +200,7 @@ impl<S: Source> Paced<S> {
     /// It says that it is larger.
     pub(crate) fn new(source: S, max: usize, patience: Duration) -> Result<Paced<S>, NoBody> {
         if source.least() > max as u64 {
-            return Err(NoBody::Refused(Refusal::TOO_LARGE));
+            return Err(NoBody::Beyond(max));
         }
         Ok(Paced { source, max, patience, start: Instant::from_std(clock::now()), came: 0 })
     }
@@ -210,9 +211,9 @@ impl<S: Source> Paced<S> {
         let earned = BODY_GRACE + Duration::from_secs_f64(self.came as f64 / RATE_MIN);
         let by = self.start + earned.min(self.patience);
         let piece = timeout_at(by, self.source.next()).await.map_err(|_| NoBody::Late)?;
-        let piece = piece.transpose().map_err(|Broken| NoBody::Refused(Refusal::EMPTY))?;
+        let piece = piece.transpose().map_err(|Broken| NoBody::Broken)?;
         self.came += piece.as_ref().map_or(0, Bytes::len);
-        if self.came > self.max { Err(NoBody::Refused(Refusal::TOO_LARGE)) } else { Ok(piece) }
+        if self.came > self.max { Err(NoBody::Beyond(self.max)) } else { Ok(piece) }
     }
 }
 

@@ -33,7 +33,7 @@ use tokio_tungstenite::tungstenite::{
     protocol::{Role, WebSocketConfig, WebSocketContext},
 };
 
-use super::{RATE_MIN, backlog::Backlog, frames::Frames};
+use super::{RATE_MIN, backlog::Backlog, beyond, frames::Frames};
 use crate::{clock, key::ConnKey, metrics::RejectReason, shard::Shard, wire::Line};
 
 /// What a parser takes at once, at least; larger messages grow it while they are read.
@@ -138,6 +138,10 @@ impl Inbound {
         let Inbound { shard, key, incomplete, .. } = self;
         let mut parser = incomplete.take().unwrap_or_else(|| Box::new(Parser::new(bytes.len())));
         parser.frames.pass(bytes);
+        let fragments = parser.frames.most_fragments();
+        if fragments > 1 && fragments > shard.context().settings().config.limits.fragments {
+            return self.give_up(RejectReason::Fragments);
+        }
         parser.allow(shard.message_max(*key));
         let mut stream = Stream { bytes, shard, key: *key, line };
         while !line.has_ended() {
@@ -153,16 +157,16 @@ impl Inbound {
                 }
                 Ok(None) if parser.frames.is_at_rest() => return ControlFlow::Continue(()),
                 Ok(None) => {
-                    let settings = shard.context().settings();
-                    let limits = &settings.config.limits;
-                    if parser.frames.fragments() > limits.fragments {
-                        return self.give_up(RejectReason::Fragments);
-                    }
-                    parser.expect_more(bytes.len(), limits.assembly_timeout);
+                    parser.expect_more(bytes.len(), shard.context().settings().config.limits.assembly_timeout);
                     *incomplete = Some(parser);
                     return ControlFlow::Continue(());
                 }
-                Err(error) => return ControlFlow::Break(Some(end_of(&error))),
+                Err(error) => {
+                    if matches!(error, tungstenite::Error::Capacity(_)) {
+                        shard.context().metrics.rejected.of(beyond(parser.max, shard.context())).inc();
+                    }
+                    return ControlFlow::Break(Some(end_of(&error)));
+                }
             }
         }
         ControlFlow::Break(None)
