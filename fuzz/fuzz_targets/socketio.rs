@@ -36,6 +36,11 @@ fn check(packet: Packet) {
     if let Packet::Event { args, .. } | Packet::Ack { args, .. } = &packet {
         assert!(args.elements().is_ok() && args.attachments.len() <= LIMITS.attachments);
     }
+    if let Packet::Event { args, .. } = &packet {
+        let first = args.elements().unwrap().get(1).map(|first| first.get());
+        assert_eq!(first.is_some(), args.behind_name().is_some());
+        assert!(first.zip(args.behind_name()).is_none_or(|(first, rest)| rest.starts_with(first)));
+    }
     assert_eq!(again(&packet, Parser::Json), Ok(packet.clone()));
     // Three bytes of JSON are at most nine of msgpack, whatever is named again.
     let size = |parser| packet.encode_as(parser).messages().map(|message| message.len()).sum::<usize>();

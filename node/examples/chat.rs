@@ -5,12 +5,7 @@
 use std::{process::ExitCode, time::Duration};
 
 use serde_json::json;
-use starling::{
-    app, cli,
-    handler::{
-        Ack, Admission, Args, Code, Departure, Event, Handled, Handler, Handshake, Identity, Join, Refused, Socket,
-    },
-};
+use starling::{app, cli, handler::*};
 
 struct Chat;
 

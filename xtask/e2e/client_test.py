@@ -216,6 +216,41 @@ class ClientCases:
         self.assertEqual([item["offset"] for item in joined["history"]], [answer["offset"] for answer in answers[7:]])
         self.assertEqual(joined["epoch"], answers[-1]["epoch"])
 
+    def test_history_is_read_from_a_position_in_pages_and_as_events(self):
+        room, sender, late = self.room(), self.connect(0), self.connect(-1)
+        places = [self.done(sender, "room:publish", {"room": room, "event": "m", "args": [n]}) for n in range(6)]
+        since = {"since": places[1]["offset"], "epoch": places[1]["epoch"]}
+        for limit, numbers, complete in ((2, [2, 3], False), (9, [2, 3, 4, 5], True)):
+            page = self.done(late, "room:history", {"room": room, "limit": limit, **since})
+            self.assertEqual(([item["args"][0] for item in page["items"]], page["complete"]), (numbers, complete))
+        messages = self.received(late, "m")
+        joined = self.done(late, "room:join", {"room": room, "history": since, "replay": "events"})
+        self.assertEqual((joined["recovered"], joined["replayed"]), (True, 4))
+        self.gets(messages, 4)
+        self.assertEqual(messages, [[2], [3], [4], [5]])
+
+    def test_a_repeat_has_no_effect_and_what_is_volatile_no_history(self):
+        room, sender, member = self.room(), self.connect(0), self.connect(-1)
+        messages = self.received(member, "m")
+        self.done(member, "room:join", {"room": room})
+        once = {"room": room, "event": "m", "args": ["once"], "id": "a"}
+        self.assertEqual(self.done(sender, "room:publish", once), self.done(sender, "room:publish", once))
+        fleeting = {"room": room, "event": "m", "args": ["fleeting"], "volatile": True}
+        self.assertEqual(self.done(sender, "room:publish", fleeting), {"ok": True})
+        self.gets(messages, 2)
+        self.assertCountEqual(messages, [["once"], ["fleeting"]])
+        self.assertEqual([item["args"] for item in self.done(member, "room:history", {"room": room})["items"]], [["once"]])
+
+    def test_who_left_a_room_hears_only_its_namespace(self):
+        room, sender, member = self.room(), self.connect(0), self.connect(-1)
+        messages = self.received(member, "m")
+        self.done(member, "room:join", {"room": room})
+        self.done(member, "room:leave", {"room": room})
+        self.done(sender, "room:publish", {"room": room, "event": "m", "args": ["room"]})
+        self.done(sender, "room:publish", {"event": "m", "args": ["all"]})
+        self.gets(messages, 1)
+        self.assertEqual(messages, [["all"]])
+
     def test_a_namespace_is_a_world_of_its_own(self):
         room = self.room()
         chat, sender = self.connect(-1, namespace="/chat"), self.connect(0, namespace="/chat")

@@ -2,9 +2,9 @@
 
 import assert from "node:assert/strict";
 import { test } from "node:test";
-import { PARSERS, ask, connect, done, freshRoom, gets, join, publish, range, received, refused } from "./lib/client.mjs";
+import { PARSERS, TRANSPORTS, ask, connect, done, freshRoom, gets, join, publish, range, received, refused } from "./lib/client.mjs";
 import { startCluster } from "./lib/cluster.mjs";
-import { onOneAndThree } from "./lib/suite.mjs";
+import { onClusters, onOneAndThree } from "./lib/suite.mjs";
 import { pause, until } from "./lib/wait.mjs";
 
 const present = (socket, room, more = {}) => join(socket, room, { presence: true, ...more });
@@ -162,6 +162,7 @@ const contract = (parser) => (nodes) => {
 };
 
 for (const [name, parser] of Object.entries(PARSERS)) onOneAndThree(`${name}: presence`, contract(parser));
+for (const [name, transport] of Object.entries(TRANSPORTS)) onClusters([1], `${name}: presence`, contract(transport));
 
 /** Three nodes whose ghosts stay so long, rooms of several owners, and somebody on each node who shows itself in all. */
 async function haunted(t, ghost) {

@@ -2,8 +2,8 @@
 
 import assert from "node:assert/strict";
 import { test } from "node:test";
-import { PARSERS, ask, connect, done, freshRoom, gets, join, publish, range, received, refused } from "./lib/client.mjs";
-import { onOneAndThree } from "./lib/suite.mjs";
+import { PARSERS, TRANSPORTS, ask, connect, done, freshRoom, gets, join, publish, range, received, refused } from "./lib/client.mjs";
+import { onClusters, onOneAndThree } from "./lib/suite.mjs";
 import { until } from "./lib/wait.mjs";
 
 const contract = (parser) => (nodes) => {
@@ -213,3 +213,4 @@ const contract = (parser) => (nodes) => {
 };
 
 for (const [name, parser] of Object.entries(PARSERS)) onOneAndThree(`rooms, ${name}`, contract(parser));
+for (const [name, transport] of Object.entries(TRANSPORTS)) onClusters([1], `rooms, ${name}`, contract(transport));

@@ -17,6 +17,8 @@ export const MODES = {
 
 /** The two parsers that clients come with. */
 export const PARSERS = { JSON: {}, msgpack: { parser } };
+/** Clients that do not upgrade, as options. */
+export const TRANSPORTS = { "WebSocket only": { transports: ["websocket"] }, "polling only": { transports: ["polling"] } };
 
 /** Every socket opened by this test file, so that one call closes what a failed test left open. */
 const open = new Set();
