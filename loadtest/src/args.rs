@@ -65,7 +65,7 @@ pub(crate) struct RunArgs {
     /// A preset (see `loadtest scenario`) or a scenario file.
     #[arg(value_name = "PRESET|FILE")]
     pub(crate) scenario: String,
-    /// A server, such as http://127.0.0.1:3000; several share members and publishers.
+    /// A server, such as http://127.0.0.1:3000; several share members and publishers, and so do all addresses of a name.
     #[arg(long = "target", value_name = "URL", required = true)]
     pub(crate) targets: Vec<String>,
     #[command(flatten)]
@@ -80,7 +80,7 @@ pub(crate) struct RunArgs {
     /// The file with the key of the workers.
     #[arg(long, value_name = "FILE", help_heading = "Generator")]
     pub(crate) worker_key_file: Option<PathBuf>,
-    /// Local addresses to connect from: a list, or ranges such as 127.0.0.2-127.0.0.9.
+    /// Local addresses to connect from: a list, or ranges such as 127.0.0.2-9.
     #[arg(long, value_name = "ADDRS", value_parser = parse_sources, help_heading = "Generator")]
     pub(crate) source_ips: Option<Sources>,
     /// Allow targets that are not this machine.
@@ -118,6 +118,9 @@ pub(crate) struct Outputs {
     /// Write a Markdown table, for a pull request.
     #[arg(long, value_name = "FILE", help_heading = "Output")]
     pub(crate) md: Option<PathBuf>,
+    /// Write the latencies of the last step as HdrHistogram's plotter reads them, in milliseconds.
+    #[arg(long, value_name = "FILE", help_heading = "Output")]
+    pub(crate) hgrm: Option<PathBuf>,
 }
 
 /// Source addresses, as a type of their own so that one option gives many.
@@ -128,7 +131,7 @@ fn parse_sources(text: &str) -> Result<Sources, String> {
     let mut sources = Vec::new();
     for piece in text.split(',').map(str::trim) {
         let (first, last) = piece.split_once('-').unwrap_or((piece, piece));
-        if let (Ok(first), Ok(last)) = (first.parse::<Ipv4Addr>(), last.parse::<Ipv4Addr>()) {
+        if let Some((first, last)) = range(first, last) {
             let (first, last) = (u32::from(first), u32::from(last));
             if last < first || last - first >= SOURCES_MAX {
                 return Err(format!("`{piece}` is no range of 1 to {SOURCES_MAX} addresses"));
@@ -141,6 +144,13 @@ fn parse_sources(text: &str) -> Result<Sources, String> {
     Ok(Sources(sources))
 }
 
+/// Of the last address the last number is enough.
+fn range(first: &str, last: &str) -> Option<(Ipv4Addr, Ipv4Addr)> {
+    let first: Ipv4Addr = first.parse().ok()?;
+    let [a, b, c, _] = first.octets();
+    Some((first, last.parse().map(|d| Ipv4Addr::new(a, b, c, d)).or_else(|_| last.parse()).ok()?))
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -150,8 +160,9 @@ mod tests {
         let addresses = |text| parse_sources(text).map(|sources| sources.0.len());
         assert_eq!(addresses("127.0.0.2"), Ok(1));
         assert_eq!(addresses("127.0.0.2-127.0.0.9"), Ok(8));
+        assert_eq!(parse_sources("127.0.0.2-50"), parse_sources("127.0.0.2-127.0.0.50"));
         assert_eq!(addresses("127.0.0.2-127.0.0.3, 127.0.0.9, ::1"), Ok(4));
-        for bad in ["", "127.0.0.9-127.0.0.2", "0.0.0.0-255.255.255.255", "here"] {
+        for bad in ["", "127.0.0.2-256", "127.0.0.9-127.0.0.2", "0.0.0.0-255.255.255.255", "here"] {
             assert!(addresses(bad).is_err(), "{bad}");
         }
     }

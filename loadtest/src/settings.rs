@@ -147,8 +147,8 @@ impl RunArgs {
         let rooms = load.rooms.unwrap_or(1);
         let publishers = load.publishers.unwrap_or(u16::try_from(rooms).unwrap_or(u16::MAX));
         check_numbers(&load, rooms, publishers, self.procs)?;
-        let targets = self.targets.iter().map(|url| resolve(url)).collect::<Result<Vec<_>, _>>()?;
-        let admins = self.admins.iter().map(|url| resolve(url)).collect::<Result<Vec<_>, _>>()?;
+        let all = |urls: &[String]| urls.iter().map(|url| resolve(url)).collect::<Result<Vec<_>, _>>();
+        let (targets, admins) = (all(&self.targets)?.concat(), all(&self.admins)?.concat());
         if let Some(remote) = targets.iter().find(|target| !self.allow_remote && !target.ip().is_loopback()) {
             return Err(UsageError::Remote(*remote));
         }
@@ -231,14 +231,24 @@ fn check_numbers(load: &Load, rooms: u32, publishers: u16, procs: Option<u32>) -
 }
 
 #[expect(clippy::disallowed_methods, reason = "load comes from machines that have a C library")]
-fn resolve(url: &str) -> Result<SocketAddr, UsageError> {
+fn resolve(url: &str) -> Result<Vec<SocketAddr>, UsageError> {
     let rest = url.strip_prefix("http://").ok_or_else(|| UsageError::Url(url.to_owned()))?;
     let address = rest.trim_end_matches('/');
     if address.contains('/') || !address.contains(':') {
         return Err(UsageError::Url(url.to_owned()));
     }
-    let mut addresses = address.to_socket_addrs().map_err(|_| UsageError::Resolve(address.to_owned()))?;
-    addresses.next().ok_or_else(|| UsageError::Resolve(address.to_owned()))
+    let servers = address.to_socket_addrs().map(|addresses| servers(addresses.collect())).unwrap_or_default();
+    if servers.is_empty() { Err(UsageError::Resolve(address.to_owned())) } else { Ok(servers) }
+}
+
+/// Each server behind a name once, in an order that does not change: a headless service has an address for each, and one of
+/// the other family is the same server again.
+fn servers(mut addresses: Vec<SocketAddr>) -> Vec<SocketAddr> {
+    let family = addresses.first().map(SocketAddr::is_ipv4);
+    addresses.retain(|address| Some(address.is_ipv4()) == family);
+    addresses.sort();
+    addresses.dedup();
+    addresses
 }
 
 fn as_text<T: std::fmt::Display, S: serde::Serializer>(value: &T, serializer: S) -> Result<S::Ok, S::Error> {

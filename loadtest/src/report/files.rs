@@ -1,4 +1,4 @@
-//! Files made of a report's JSON: the page, the series, the table. A report that was written long ago makes the same ones.
+//! Files made of a report's JSON: the page, the series, the table, the percentiles. A report that was written long ago makes the same ones.
 
 use std::fmt::Write as _;
 use std::path::{Path, PathBuf};
@@ -78,9 +78,9 @@ type Form = fn(&Written) -> String;
 /// # Errors
 /// One cannot be written; the others are.
 pub(crate) fn write(report: &Written, outputs: &Outputs) -> Result<(), FileError> {
-    let Outputs { json, html, csv, md } = outputs;
-    let forms: [(&Option<PathBuf>, Form); 4] =
-        [(json, |report| report.text.clone()), (html, page), (csv, series), (md, table)];
+    let Outputs { json, html, csv, md, hgrm } = outputs;
+    let forms: [(&Option<PathBuf>, Form); 5] =
+        [(json, |report| report.text.clone()), (html, page), (csv, series), (md, table), (hgrm, percentiles)];
     let mut outcome = Ok(());
     for (path, form) in forms {
         let Some(path) = path else { continue };
@@ -161,6 +161,20 @@ fn table(report: &Written) -> String {
     out + &format!("\n`{}`\n", command.join(" "))
 }
 
+/// The latency of deliveries in the last step, in HdrHistogram's text form.
+fn percentiles(report: &Written) -> String {
+    let step = report.value["steps"].as_array().and_then(|steps| steps.last()).unwrap_or(&Value::Null);
+    let all = step["latency"]["deliver"]["count"].as_f64().unwrap_or_default();
+    let mut out = format!("{:>12} {:>14} {:>10} {:>14}\n\n", "Value", "Percentile", "TotalCount", "1/(1-Percentile)");
+    for point in step["spectrum"]["deliver"].as_array().into_iter().flatten() {
+        let Some((quantile, ms)) = point[0].as_f64().zip(point[1].as_f64()) else { continue };
+        let rarity = if quantile < 1.0 { format!(" {:14.2}", 1.0 / (1.0 - quantile)) } else { String::new() };
+        // Writing to a string cannot fail.
+        let _ = writeln!(out, "{ms:12.3} {quantile:14.12} {:10.0}{rarity}", (quantile * all).ceil());
+    }
+    out
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -201,6 +215,15 @@ mod tests {
         let table = table(&report());
         assert!(table.contains("| 1,000 | 12,346 | 1.50 | – | – | 0 | – | – |"), "{table}");
         assert!(table.ends_with("`loadtest run chat`\n"));
+    }
+
+    #[test]
+    fn percentiles_are_those_of_the_last_step_and_the_largest_has_no_rarity() {
+        let step = json!({"latency": {"deliver": {"count": 200}}, "spectrum": {"deliver": [[0.75, 1.5], [1.0, 20.0]]}});
+        let report = json!({"tool": {"name": "loadtest"}, "steps": [{}, step]});
+        let text = percentiles(&Written::parse(report.to_string()).unwrap());
+        let lines: Vec<Vec<&str>> = text.lines().skip(2).map(|line| line.split_whitespace().collect()).collect();
+        assert_eq!(lines, [&["1.500", "0.750000000000", "150", "4.00"][..], &["20.000", "1.000000000000", "200"]]);
     }
 
     #[test]

@@ -87,3 +87,10 @@ fn what_makes_no_sense_is_refused() {
         assert!(check(line).is_err(), "{line}");
     }
 }
+
+#[test]
+fn a_name_stands_for_each_of_its_servers_once() {
+    let parsed = |texts: &[&str]| texts.iter().map(|text| text.parse().unwrap()).collect::<Vec<SocketAddr>>();
+    let found = parsed(&["10.0.0.2:1", "[fd00::2]:1", "10.0.0.1:1", "10.0.0.2:1"]);
+    assert_eq!(servers(found), parsed(&["10.0.0.1:1", "10.0.0.2:1"]));
+}

@@ -95,11 +95,11 @@ pub(crate) struct Overload {
 }
 
 impl Overload {
-    /// Whether the server said what it must, kept its memory and came back in time.
+    /// Whether the server said what it must, kept its clients and its memory, and came back in time.
     pub(crate) fn holds(&self) -> bool {
         let too_much = self.refused > 0;
         let recovered = self.recovered_s.is_some_and(|seconds| seconds <= RECOVERY_MAX_S);
-        too_much && self.strange == 0 && self.peak_mib <= self.ceiling_mib && recovered
+        too_much && self.strange == 0 && self.cut == 0 && self.peak_mib <= self.ceiling_mib && recovered
     }
 }
 

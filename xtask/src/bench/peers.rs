@@ -5,7 +5,7 @@
 
 use crate::server::{Server, free_port};
 use crate::{install, run};
-use anyhow::Result;
+use anyhow::{Context, Result};
 use std::ffi::{OsStr, OsString};
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -58,6 +58,29 @@ impl Team {
 }
 
 impl Program {
+    /// What it is a release of; nothing for what is built from this tree.
+    pub(super) fn version(self) -> Result<Option<String>> {
+        let said = |program: &OsStr| {
+            Ok::<_, anyhow::Error>(run::output(run::command(program).arg("--version"))?.trim().to_owned())
+        };
+        Ok(match self {
+            Program::Ours | Program::Rust("floor") => None,
+            Program::Rust(_) => {
+                let version =
+                    pinned(&run::root().join("xtask/peers/Cargo.lock"), "name = \"socketioxide\"\nversion = \"")?;
+                Some(format!("socketioxide {version}"))
+            }
+            Program::SocketIo => {
+                let version = pinned(&install::e2e().join("package.json"), "\"socket.io\": \"")?;
+                Some(format!("socket.io {version} on Node.js {}", said("node".as_ref())?))
+            }
+            Program::UWebSockets => {
+                Some(format!("socketify {}", pinned(&uwebsockets_folder().join("requirements.txt"), "socketify==")?))
+            }
+            Program::Nats => Some(said(install::nats()?.as_ref())?.replace(':', "")),
+        })
+    }
+
     /// The command that serves clients at this port.
     pub(super) fn command(self, core: Option<&str>, binaries: &Path, port: u16) -> Result<Command> {
         let mut command = match self {
@@ -128,6 +151,13 @@ pub(super) fn on_core(core: Option<&str>, program: impl AsRef<OsStr>) -> Command
     let mut command = run::command("taskset");
     command.args(["-c", core]).arg(program);
     command
+}
+
+/// The version that stands behind these words in a file.
+fn pinned(file: &Path, words: &str) -> Result<String> {
+    let text = std::fs::read_to_string(file)?;
+    let (_, rest) = text.split_once(words).with_context(|| format!("{} lacks {words:?}", file.display()))?;
+    Ok(rest.chars().take_while(|letter| !matches!(letter, '"' | '\n')).collect())
 }
 
 /// The interpreter that has the extension.

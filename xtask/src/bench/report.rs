@@ -13,7 +13,16 @@ pub(super) fn tables(contest: &Contest, turns: &[Turn]) -> Result<Vec<(&'static 
     let today = run::output(run::command("date").args(["-u", "+%Y-%m-%d"]))?;
     let origin = format!("on {} at commit {}, on {}", today.trim(), run::commit()?, run::machine()?);
     let measured = contest.scenarios.iter().filter(|scenario| turns.iter().any(|turn| turn.scenario == scenario.name));
-    measured.map(|scenario| Ok((scenario.name, table(contest, scenario, turns, &origin)?))).collect()
+    let with_versions = |scenario: &Scenario| {
+        let peers = contest
+            .peers
+            .iter()
+            .filter(|peer| scenario.is_for(peer) && turns.iter().any(|turn| turn.peer == peer.name));
+        let versions = peers.filter_map(|peer| peer.program.version().transpose());
+        let parts = std::iter::once(Ok(origin.clone())).chain(versions).collect::<Result<Vec<_>>>()?;
+        Ok((scenario.name, table(contest, scenario, turns, &parts.join("; "))?))
+    };
+    measured.map(with_versions).collect()
 }
 
 /// The whole page of a contest: these tables, and those of the page as it was for the other loads.
@@ -50,7 +59,10 @@ fn table(contest: &Contest, scenario: &Scenario, turns: &[Turn], origin: &str) -
     for peer in contest.peers.iter().map(|peer| peer.name).filter(|peer| !of(peer).is_empty()) {
         let late = if of(peer).iter().any(|turn| turn.generator_late) { " †" } else { "" };
         let cells = (0..headings.len()).map(|index| match spread(&of(peer), index) {
-            Some([low, median, high]) => format!("{} ({}–{}){late}", short(median), short(low), short(high)),
+            Some([low, median, high]) => {
+                let part = part(of(peer).iter().filter_map(|turn| turn.figure(index)).count(), rounds);
+                format!("{} ({}–{}){part}{late}", short(median), short(low), short(high))
+            }
             None => "–".to_owned(),
         });
         let others = of(peer).iter().map(|turn| turn.others_cores).fold(0.0, f64::max);
@@ -59,15 +71,22 @@ fn table(contest: &Contest, scenario: &Scenario, turns: &[Turn], origin: &str) -
     for (one, other) in contest.ratios.iter().filter(|(one, other)| !of(one).is_empty() && !of(other).is_empty()) {
         let ratio = |index| {
             let (ours, theirs) = (of(one), of(other));
-            let rounds =
+            let pairs =
                 ours.iter().zip(&theirs).filter_map(|(ours, theirs)| ours.figure(index).zip(theirs.figure(index)));
-            let ratios = rounds.filter(|(_, theirs)| *theirs > 0.0).map(|(ours, theirs)| ours / theirs);
-            median(ratios.collect()).map_or_else(|| "–".to_owned(), |ratio| format!("{ratio:.2}×"))
+            let ratios: Vec<f64> =
+                pairs.filter(|(_, theirs)| *theirs > 0.0).map(|(ours, theirs)| ours / theirs).collect();
+            let part = part(ratios.len(), rounds);
+            median(ratios).map_or_else(|| "–".to_owned(), |ratio| format!("{ratio:.2}×{part}"))
         };
         let cells: Vec<String> = (0..headings.len()).map(ratio).collect();
         writeln!(page, "| *{one} to {other}* | {} | |", cells.join(" | "))?;
     }
     Ok(page)
+}
+
+/// Says so if only some of the rounds had a figure.
+fn part(some: usize, rounds: usize) -> String {
+    if some < rounds { format!(" in {some} of {rounds} rounds") } else { String::new() }
 }
 
 /// Smallest, median, largest of a figure over the turns that have it.
@@ -144,6 +163,19 @@ mod tests {
         let page = table(&CONTEST, scenario, &turns, "today").unwrap();
         assert!(page.contains("| *starling to floor-write* | 2.00× | – |"), "{page}");
         assert!(page.contains("\n3 rounds today.\n"), "{page}");
+    }
+
+    #[test]
+    fn a_figure_that_some_rounds_lack_says_so() {
+        let scenario = &CONTEST.scenarios[0];
+        let rounds = [("floor-write", &[10.0][..]), ("floor-write", &[]), ("starling", &[20.0]), ("starling", &[20.0])];
+        let turns = rounds.map(|(peer, figures)| turn(peer, scenario.name, figures));
+        let page = table(&CONTEST, scenario, &turns, "today").unwrap();
+        assert!(
+            page.contains("| 10.0 (10.0–10.0) in 1 of 2 rounds |") && page.contains("| 20.0 (20.0–20.0) |"),
+            "{page}"
+        );
+        assert!(page.contains("| 2.00× in 1 of 2 rounds |"), "{page}");
     }
 
     #[test]

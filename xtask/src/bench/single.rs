@@ -14,6 +14,7 @@ const UWEBSOCKETS: &str = "uWebSockets";
 const NATS: &str = "nats";
 const STARLING: &str = "starling";
 const NO_HISTORY: &str = "starling, history off";
+const UNACKED: &str = "starling, acks off";
 const BARE: &str = "starling, history and acks off";
 const RECOVERY: &str = "starling, recovery";
 
@@ -23,7 +24,6 @@ const SATURATED: &[Figure] = &[RATE, CPU, CORES, LOST, REORDERED];
 const SLICED: &[Figure] = &[RATE, CPU, LOST, REORDERED];
 const FOUND: &[Figure] = &[
     Figure { heading: "messages/s", place: "/found/rate" },
-    Figure { heading: "deliveries/s", place: "/found/deliveries_per_second" },
     Figure { heading: "too many messages/s", place: "/found/failed_at" },
 ];
 
@@ -47,6 +47,7 @@ pub(super) static CONTEST: Contest = Contest {
         (STARLING, NATS),
         (NO_HISTORY, FLOOR),
         (NO_HISTORY, UWEBSOCKETS),
+        (UNACKED, FLOOR),
         (BARE, FLOOR),
         (RECOVERY, STARLING),
         (CONTROL, FLOOR),
@@ -55,6 +56,7 @@ pub(super) static CONTEST: Contest = Contest {
     start: peers::start,
 };
 
+const ACKS_OFF: &[&str] = &["--dialect", "unacked"];
 const HISTORY_OFF: &[&str] = &["--config", "xtask/peers/history-off.toml"];
 
 const PEERS: &[Peer] = &[
@@ -66,7 +68,8 @@ const PEERS: &[Peer] = &[
     Peer { name: NATS, program: Program::Nats, talk: &["--dialect", "nats"], options: &[] },
     Peer { name: STARLING, program: Program::Ours, talk: &[], options: &[] },
     Peer { name: NO_HISTORY, program: Program::Ours, talk: &[], options: HISTORY_OFF },
-    Peer { name: BARE, program: Program::Ours, talk: &["--dialect", "unacked"], options: HISTORY_OFF },
+    Peer { name: UNACKED, program: Program::Ours, talk: ACKS_OFF, options: &[] },
+    Peer { name: BARE, program: Program::Ours, talk: ACKS_OFF, options: HISTORY_OFF },
     Peer { name: RECOVERY, program: Program::Ours, talk: &["--auth", r#"{"recovery":true}"#], options: &[] },
 ];
 
@@ -204,7 +207,7 @@ const SCENARIOS: &[Scenario] = &[
     Scenario {
         name: "S4 in slices",
         shows: "the same, but the servers take turns within each second",
-        peers: &[FLOOR, STARLING, NO_HISTORY, BARE],
+        peers: &[FLOOR, STARLING, NO_HISTORY, UNACKED, BARE],
         sharing: Sharing::Sliced,
         load: &small_rooms("30s"),
         figures: SLICED,
