@@ -87,7 +87,7 @@ fuzz_target!(|data: &[u8]| {
     assert_eq!((&kept.seen, kept.ended), (&whole.seen, whole.ended), "cut every {step}");
     assert_eq!((&anew.seen, anew.ended), (&whole.seen, whole.ended), "made anew, cut every {step}");
     if !whole.ended {
-        let counts = |frames: &Frames| (frames.fragments(), frames.is_at_rest());
+        let counts = |frames: &Frames| (frames.most_fragments(), frames.is_at_rest());
         assert_eq!(counts(&whole.frames), counts(&kept.frames));
     }
 });
