@@ -27,7 +27,7 @@ pub(crate) struct Options {
 pub(crate) fn command(options: &Options) -> Result<bool> {
     install::npm()?;
     install::balancers()?;
-    run::check(&mut run::cargo(&["build", "--release", "--locked", "-p", "node", "--bins"]))?;
+    run::build_release()?;
     let mut script = run::command("node");
     script.arg(install::e2e().join("any_node.mjs"));
     for (name, value) in [("clients", options.clients), ("seconds", options.seconds), ("every", options.every)] {

@@ -28,7 +28,7 @@ pub(crate) struct Options {
 /// Builds the release binary and runs the script; true when everything was in time and within its bounds.
 pub(crate) fn command(options: &Options) -> Result<bool> {
     install::npm()?;
-    run::check(&mut run::cargo(&["build", "--release", "--locked", "-p", "node", "--bins"]))?;
+    run::build_release()?;
     let mut script = run::command("node");
     script.arg(install::e2e().join("backend.mjs"));
     for (name, value) in [("seconds", options.seconds), ("wanted", options.wanted), ("stall", options.stall)] {

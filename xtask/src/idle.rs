@@ -48,7 +48,7 @@ pub(crate) fn command(options: &Options) -> Result<bool> {
     let binary = match &options.binary {
         Some(binary) => binary.canonicalize().with_context(|| format!("there is no {}", binary.display()))?,
         None => {
-            run::check(&mut run::cargo(&["build", "--release", "--locked", "-p", "node", "--bin", "starling"]))?;
+            run::build_release()?;
             run::target().join("release/starling")
         }
     };

@@ -86,6 +86,12 @@ pub(crate) fn output(command: &mut Command) -> Result<String> {
     String::from_utf8(output.stdout).with_context(|| format!("{} printed bytes that are not UTF-8", shown(command)))
 }
 
+/// Builds `starling` and `loadtest` to be measured. Always both: one alone asks for other features of what they share, and is minutes
+/// of compiling again.
+pub(crate) fn build_release() -> Result<()> {
+    check(&mut cargo(&["build", "--release", "--locked", "-p", "node", "-p", "loadtest", "--bins"]))
+}
+
 /// The commit that was measured, and whether the tree had changes on top of it.
 pub(crate) fn commit() -> Result<String> {
     let hash = output(command("git").args(["rev-parse", "--short", "HEAD"]))?;

@@ -26,7 +26,7 @@ pub(crate) struct Options {
 /// Builds the release binaries and runs the script; true when every promise held.
 pub(crate) fn command(options: &Options) -> Result<bool> {
     install::npm()?;
-    run::check(&mut run::cargo(&["build", "--release", "--locked", "-p", "node", "-p", "loadtest", "--bins"]))?;
+    run::build_release()?;
     let release = run::target().join("release");
     let mut script = run::command("node");
     script.arg(install::e2e().join("soak.mjs"));

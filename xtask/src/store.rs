@@ -45,7 +45,7 @@ pub(crate) fn damage(options: &Damage) -> Result<bool> {
 
 fn script(name: &str) -> Result<Command> {
     install::npm()?;
-    run::check(&mut run::cargo(&["build", "--release", "--locked", "-p", "node", "--bins"]))?;
+    run::build_release()?;
     let mut script = run::command("node");
     script.arg(install::e2e().join(name)).env("STARLING_BIN", run::target().join("release/starling"));
     Ok(script)

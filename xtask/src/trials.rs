@@ -97,7 +97,7 @@ fn command(trial: &str, figures: &[(&str, &str)], options: &Options) -> Result<b
     if run::which(&["taskset"]).is_none() {
         bail!("`taskset` is needed to give server and generator a core each (Debian: util-linux)");
     }
-    run::check(&mut run::cargo(&["build", "--release", "--locked", "-p", "node", "-p", "loadtest", "--bins"]))?;
+    run::build_release()?;
     let (mut reports, mut held) = (Vec::new(), 0);
     for _ in 0..options.rounds {
         let (report, holds) = round(trial, options)?;

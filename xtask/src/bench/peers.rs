@@ -109,7 +109,7 @@ pub(super) fn prepare(peers: &[&'static Peer], given: Option<&Path>) -> Result<P
     let binaries = match given {
         Some(folder) => folder.canonicalize()?,
         None => {
-            run::check(&mut run::cargo(&["build", "--release", "--locked", "-p", "node", "-p", "loadtest", "--bins"]))?;
+            run::build_release()?;
             run::target().join("release")
         }
     };
