@@ -9,7 +9,7 @@ use std::time::Duration;
 use starling::{
     app,
     config::{self, Facts, Size, Sources},
-    handler::{Ack, Args, Event, Handled, Handler, Layer, Message, Socket},
+    handler::{Ack, Admission, Args, Event, Handled, Handler, Handshake, Layer, Message, Refused, Socket},
 };
 
 /// Without a configuration file and on loopback this is development: every origin and every namespace is welcome.
@@ -29,8 +29,12 @@ impl Handler for Echo {
         self.0
     }
 
-    fn accepts(&self, namespace: &str) -> bool {
-        matches!(namespace, "/" | "/custom")
+    /// Not by `accepts`, whose refusal has a code: the suite compares this one byte by byte.
+    fn admit(&self, client: &Handshake<'_>) -> Admission {
+        match client.namespace {
+            "/" | "/custom" => client.identity().into(),
+            _ => Admission::Refuse(Refused::bad_request("Invalid namespace").without_data()),
+        }
     }
 
     fn on_connect(&self, socket: &mut Socket<'_>, auth: Option<&str>) {

@@ -104,17 +104,25 @@ pub struct Refused {
     pub retry_ms: Option<u32>,
     /// A client that is not admitted for this was not guessing (`limits.failed_auth_per_minute`).
     pub(crate) blameless: bool,
+    /// See [`Refused::without_data`].
+    pub(crate) without_data: bool,
 }
 
 impl Refused {
     /// A refusal with this code and sentence.
     pub fn new(code: Code, message: impl Into<Cow<'static, str>>) -> Refused {
-        Refused { code, message: message.into(), retry_ms: None, blameless: false }
+        Refused { code, message: message.into(), retry_ms: None, blameless: false, without_data: false }
     }
 
     /// Nobody was guessing who is told this.
     pub(crate) fn blameless(self) -> Refused {
         Refused { blameless: true, ..self }
+    }
+
+    /// A client that is not admitted is told the sentence alone, as by the reference server's `next(new Error(…))`.
+    #[must_use]
+    pub fn without_data(self) -> Refused {
+        Refused { without_data: true, ..self }
     }
 
     /// An argument is wrong.
@@ -150,6 +158,9 @@ impl Refused {
 
     /// The object of a CONNECT_ERROR.
     pub(crate) fn connect_error(&self) -> String {
+        if self.without_data {
+            return json!({"message": self.message}).to_string();
+        }
         json!({"message": self.message, "data": {"code": self.code.as_str()}}).to_string()
     }
 }
@@ -228,4 +239,22 @@ pub enum SayError {
     /// The socket is gone; only its rooms can still be reached.
     #[error("the socket is gone")]
     Gone,
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_connect_error_has_its_code_unless_the_program_says_otherwise() {
+        let why = Refused::forbidden("no");
+        assert_eq!(why.connect_error(), r#"{"data":{"code":"forbidden"},"message":"no"}"#);
+        assert_eq!(why.without_data().connect_error(), r#"{"message":"no"}"#);
+    }
+
+    #[test]
+    fn what_no_client_can_provoke_has_the_codes_of_the_contract() {
+        let rare: [Refused; 3] = [SayError::TooLarge.into(), Refusal::Timeout.into(), Refusal::Internal.into()];
+        assert_eq!(rare.each_ref().map(|why| why.code.as_str()), ["too_large", "timeout", "internal"]);
+    }
 }
