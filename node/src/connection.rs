@@ -106,11 +106,12 @@ impl Connection {
         self.direct().map_or(buffered, |wire| wire.lags())
     }
 
-    /// Whether something waits for the client, and so many `bytes` more would be beyond `queue_bytes`.
+    /// Whether something waits for the client, and so many `bytes` more would be beyond half of `queue_bytes`: nothing volatile fits
+    /// then. The other half is for what it must not miss.
     pub(crate) fn is_full(&self, bytes: usize, queue_bytes: usize) -> bool {
         let wire = self.wire.as_ref().filter(|wire| wire.is_transport());
         let waiting = wire.map_or_else(|| self.session.buffered_bytes(), Wire::behind);
-        waiting > 0 && waiting + bytes > queue_bytes
+        waiting > 0 && waiting + bytes > queue_bytes / 2
     }
 
     /// Gives one message to the client, by whatever transport it has.

@@ -1,6 +1,6 @@
 //! A member that does not read, in a room that says much that is volatile (`mesh.md` (i)): the real program over real sockets.
 //!
-//! Invariants checked: it misses volatile messages and nothing else, and is not cut off for them; whoever reads misses nothing.
+//! Invariants checked: it misses volatile messages and nothing else, and is not cut off while the log has its place; whoever reads misses nothing.
 
 #![allow(clippy::unwrap_used, clippy::wildcard_enum_match_arm, reason = "a test may panic")]
 

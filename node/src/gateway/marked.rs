@@ -39,8 +39,8 @@ struct Told {
     frames: Bytes,
 }
 
-/// By form, and by how far members were.
-type Made = HashMap<Form, HashMap<Positions, Told>>;
+/// By how far members were.
+type Made = HashMap<Positions, Told>;
 
 /// Events of a turn that one member does not get, rising.
 type Skipped = SmallVec<[usize; 2]>;
@@ -58,13 +58,14 @@ impl Gateway {
         let positions = room.marked().any(|(_, positions)| positions).then_some(&*self.context);
         let said: Vec<Said<'_>> = turn.iter().map(|spoken| Said::new(&room.key, spoken, positions)).collect();
         let queue_bytes = self.settings.config.limits.queue_bytes.bytes();
-        let has_volatile = turn.iter().any(|spoken| spoken.volatile);
+        let volatile = and_volatile(&[], &turn);
         let bytes = turn.iter().map(|spoken| spoken.payload.len()).sum();
-        let (namespace, mut made) = (room.key.namespace(), Made::default());
+        // By form, and by whether members' queues are full.
+        let (namespace, mut made) = (room.key.namespace(), HashMap::<_, Made>::new());
         for (key, positions) in room.marked() {
             let Some(connection) = self.connections.get_mut(key) else { continue };
             let form = Form { parser: connection.parser(), positions };
-            let is_full = has_volatile && connection.is_full(bytes, queue_bytes);
+            let is_full = !volatile.is_empty() && connection.is_full(bytes, queue_bytes);
             let socket = connection.socket_mut(namespace);
             let Some(session) = socket.and_then(|socket| socket.recovery.as_deref_mut()) else { continue };
             let skipped = left_out.get(&key).map_or(&[][..], SmallVec::as_slice);
@@ -72,14 +73,21 @@ impl Gateway {
                 given(&said, skipped).for_each(|said| back.hold(id, said.spoken));
                 continue;
             }
-            let with_volatile = is_full.then(|| and_volatile(skipped, &turn));
-            self.tally.missed += with_volatile.as_ref().map_or(0, |all| all.len() - skipped.len()) as u64;
-            let skipped = with_volatile.as_deref().unwrap_or(skipped);
-            let frames = frames_for(session, &said, skipped, form, &mut made);
+            let (frames, without) = if skipped.is_empty() {
+                let missed = if is_full { &volatile[..] } else { &[] };
+                (
+                    frames_for(session, given(&said, missed), form, made.entry((form, is_full)).or_default()),
+                    missed.len(),
+                )
+            } else {
+                let without = if is_full { and_volatile(skipped, &turn) } else { skipped.into() };
+                (put_together(given(&said, &without), form, &mut session.positions), without.len())
+            };
+            self.tally.missed += (without - skipped.len()) as u64;
             if frames.is_empty() {
                 continue;
             }
-            self.tally.deliveries += (said.len() - skipped.len()) as u64;
+            self.tally.deliveries += (said.len() - without) as u64;
             if let Some(wire) = connection.direct() {
                 let next = wire.write_shared(&frames, queue_bytes, &mut self.tally);
                 follow(key, next, &mut self.tasks, &mut self.broken);
@@ -134,18 +142,19 @@ fn given<'a>(said: &'a [Said<'a>], skipped: &'a [usize]) -> impl Iterator<Item =
     said.iter().enumerate().filter(|(at, _)| skipped.binary_search(at).is_err()).map(|(_, said)| said)
 }
 
-/// What a member gets of a turn; it is as far as that from then on.
-fn frames_for(session: &mut Session, said: &[Said<'_>], skipped: &[usize], form: Form, made: &mut Made) -> Bytes {
-    let made = made.entry(form).or_default();
-    if !skipped.is_empty() {
-        return put_together(given(said, skipped), form, &mut session.positions);
-    }
+/// What a member gets of a turn, as all do for whom it is `made`; it is as far as that from then on.
+fn frames_for<'a>(
+    session: &mut Session,
+    said: impl Iterator<Item = &'a Said<'a>>,
+    form: Form,
+    made: &mut Made,
+) -> Bytes {
     if let Some(told) = made.get(&session.positions) {
         session.positions.go_to(&told.upto);
         return told.frames.clone();
     }
     let before = session.positions.clone();
-    let frames = put_together(said.iter(), form, &mut session.positions);
+    let frames = put_together(said, form, &mut session.positions);
     made.insert(before, Told { upto: session.positions.clone(), frames: frames.clone() });
     frames
 }

@@ -158,7 +158,7 @@ label! {
         ConnectTimeout = "connect_timeout", "No namespace was joined within `socketio.connect_timeout`.";
         Attachments = "attachments", "A packet with more than `limits.attachments`.";
         JsonDepth = "json_depth", "A packet nested deeper than `limits.json_depth`.";
-        Packets = "packets", "A POST with more than `limits.packets_per_poll`, or with something that is no packet.";
+        Packets = "packets", "A POST with more than `limits.packets_per_poll`, or with something that a client may not send.";
         SlowConsumer = "slow_consumer", "A client too far behind: `limits.queue_bytes`, `limits.lag_timeout`.";
         Assembly = "assembly", "The rest of a message did not come in time.";
         Fragments = "fragments", "A message in more pieces than `limits.fragments`.";
