@@ -153,6 +153,12 @@ fn read(answer: &Args, parser: Parser) -> Result<Args, String> {
             assert_eq!(args.attachments.len(), answer.attachments.len());
             Ok(answer.clone())
         }
+        // An old client that polls gets what is not ASCII as escapes.
+        Some(Packet::Ack { args, .. }) if parser == Parser::Old && !answer.json.is_ascii() => {
+            let value = |args: &Args| serde_json::from_str::<Value>(&args.json).ok();
+            assert_eq!(value(&args), value(answer));
+            Ok(Args { json: answer.json.clone(), ..args })
+        }
         Some(Packet::Ack { args, .. }) => Ok(args),
         other => Err(format!("{other:?}")),
     }
