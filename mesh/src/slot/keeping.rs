@@ -131,6 +131,16 @@ impl Slots {
                 lead.unasked = None;
             }
             self.release_tail(number, now_ms);
+            self.go_on_resending(number, n);
+        }
+    }
+
+    /// A replica that holds just what was sent again, up to `n`, has dropped all behind it: that follows at once. A part with each
+    /// look would be all that a hot room gets through, for as long as its tail is longer than one.
+    fn go_on_resending(&mut self, number: u16, n: u64) {
+        let lead = self.seats.get_mut(&number).and_then(Seat::lead_mut);
+        if lead.and_then(|lead| lead.resent.take_if(|resent| *resent <= n)) == Some(n) {
+            self.send_tail(number);
         }
     }
 
@@ -168,10 +178,16 @@ impl Slots {
         self.send_kept(number, last, 1);
     }
 
-    /// Sends again all of the tail that the replica has not acked.
+    /// Sends again the first part of the tail that the replica has not acked.
     pub(super) fn send_tail(&mut self, number: u16) {
         let acked = self.seats.get(&number).and_then(|seat| seat.lead()).and_then(|lead| lead.acked);
         self.send_kept(number, acked.unwrap_or(0), AGAIN_MAX);
+        if let Some(Slot::Owner(book)) = self.slots.get(&number)
+            && let Some(lead) = self.seats.get_mut(&number).and_then(Seat::lead_mut)
+        {
+            let upto = book.shown.max(acked.unwrap_or(0)) + AGAIN_MAX as u64;
+            lead.resent = (upto < book.n).then_some(upto);
+        }
     }
 
     fn send_kept(&mut self, number: u16, behind: u64, most: usize) {
