@@ -62,6 +62,8 @@ pub(crate) enum Waiter {
 #[derive(Debug)]
 pub(crate) struct Tailed {
     pub(crate) frame: Arc<Frame>,
+    /// Bytes of the frames before it, counted from some earlier one.
+    pub(crate) start: u64,
     /// As the replica gets it, and the term in which that was said.
     pub(crate) keep: Bytes,
     pub(crate) said_in: TermId,
@@ -281,7 +283,8 @@ impl Book {
 
     fn push(&mut self, frame: Arc<Frame>, keep: Bytes, said_in: TermId) {
         self.tail_bytes += frame.payload.len() + TAIL_OVERHEAD;
-        self.tail.push_back(Tailed { frame, keep, said_in, waiting: SmallVec::new() });
+        let start = self.tail.back().map_or(0, |last| last.start + (last.frame.payload.len() + TAIL_OVERHEAD) as u64);
+        self.tail.push_back(Tailed { frame, start, keep, said_in, waiting: SmallVec::new() });
     }
 
     /// As replica: keeps the owner's next frame; `false` if another one comes first.

@@ -22,8 +22,9 @@ use crate::{
     },
 };
 
-/// Frames that are sent again at once to a replica that did not ack them.
-const AGAIN_MAX: usize = 512;
+/// Bytes of a slot that are on their way to its replica at once; the rest of the tail follows its acks. No more than this is released by
+/// one ack either, so a hot room stays far from filling a lane, where it would lose frames and keep the other rooms waiting.
+const WINDOW_BYTES: u64 = 512 * 1024;
 
 impl Slots {
     /// The owner of our term says where it goes on from. What is held and agrees is kept; else the copy is made anew. Whether it was
@@ -131,16 +132,7 @@ impl Slots {
                 lead.unasked = None;
             }
             self.release_tail(number, now_ms);
-            self.go_on_resending(number, n);
-        }
-    }
-
-    /// A replica that holds just what was sent again, up to `n`, has dropped all behind it: that follows at once. A part with each
-    /// look would be all that a hot room gets through, for as long as its tail is longer than one.
-    fn go_on_resending(&mut self, number: u16, n: u64) {
-        let lead = self.seats.get_mut(&number).and_then(Seat::lead_mut);
-        if lead.and_then(|lead| lead.resent.take_if(|resent| *resent <= n)) == Some(n) {
-            self.send_tail(number);
+            self.send_kept(number);
         }
     }
 
@@ -169,46 +161,33 @@ impl Slots {
         }
     }
 
-    /// Sends the newest frame of the tail to the replica.
-    pub(super) fn send_newest_kept(&mut self, number: u16) {
-        let last = match self.slots.get(&number) {
-            Some(Slot::Owner(book)) => book.n.saturating_sub(1),
-            Some(Slot::Follower(_)) | None => return,
-        };
-        self.send_kept(number, last, 1);
-    }
-
-    /// Sends again the first part of the tail that the replica has not acked.
+    /// Sends again what the replica has not acked.
     pub(super) fn send_tail(&mut self, number: u16) {
-        let acked = self.seats.get(&number).and_then(|seat| seat.lead()).and_then(|lead| lead.acked);
-        self.send_kept(number, acked.unwrap_or(0), AGAIN_MAX);
-        if let Some(Slot::Owner(book)) = self.slots.get(&number)
-            && let Some(lead) = self.seats.get_mut(&number).and_then(Seat::lead_mut)
-        {
-            let upto = book.shown.max(acked.unwrap_or(0)) + AGAIN_MAX as u64;
-            lead.resent = (upto < book.n).then_some(upto);
+        if let Some(lead) = self.seats.get_mut(&number).and_then(Seat::lead_mut) {
+            lead.sent = 0;
         }
+        self.send_kept(number);
     }
 
-    fn send_kept(&mut self, number: u16, behind: u64, most: usize) {
-        let Some((term, Some(replica))) = self.seats.get(&number).map(|seat| (seat.term, seat.term.triple.replica))
-        else {
-            return;
-        };
+    /// Sends the replica what it was not sent of the tail, as far as the window allows.
+    pub(super) fn send_kept(&mut self, number: u16) {
+        let Some(seat) = self.seats.get_mut(&number) else { return };
+        let term = seat.term;
+        let (Some(replica), Some(lead)) = (term.triple.replica, seat.lead_mut()) else { return };
         if self.generations.get(&replica.node) != Some(&replica.generation) {
             return;
         }
         let Some(Slot::Owner(book)) = self.slots.get_mut(&number) else { return };
-        let frames: Vec<Bytes> = book
-            .behind(behind)
-            .take(most)
-            .map(|tailed| {
-                if tailed.said_in != term.id {
-                    (tailed.keep, tailed.said_in) = (encode_keep(term.id, &tailed.frame), term.id);
-                }
-                tailed.keep.clone()
-            })
-            .collect();
+        let acked = lead.acked.unwrap_or(0);
+        let Some(window_end) = book.behind(acked).next().map(|first| first.start + WINDOW_BYTES) else { return };
+        let mut frames = Vec::new();
+        for tailed in book.behind(acked.max(lead.sent)).take_while(|tailed| tailed.start < window_end) {
+            if tailed.said_in != term.id {
+                (tailed.keep, tailed.said_in) = (encode_keep(term.id, &tailed.frame), term.id);
+            }
+            lead.sent = tailed.frame.n;
+            frames.push(tailed.keep.clone());
+        }
         for frame in frames {
             self.send(replica.node, number, frame);
         }

@@ -169,7 +169,7 @@ impl Slots {
             }
             Verdict::Kept(stamp) => {
                 self.wait(number, stamp.n, waiter);
-                self.send_newest_kept(number);
+                self.send_kept(number);
                 if self.is_alone(number) {
                     // Others wait before it, and nobody will ack them.
                     self.release_tail(number, now_ms);

@@ -61,8 +61,8 @@ pub(crate) struct Lead {
     pub(crate) unmet_since: Option<Instant>,
     /// What was acked at the last look: no progress since means that something was lost.
     pub(crate) looked: Option<u64>,
-    /// The tail was sent again up to here, and there is more of it.
-    pub(crate) resent: Option<u64>,
+    /// The replica was sent the tail up to here.
+    pub(crate) sent: u64,
     /// Publishes of this node that came while the slot is being handed over, and until when each may wait.
     pub(crate) held: VecDeque<(Frame, Ask, Instant)>,
     /// What was asked before all was shown that may have been shown before.
@@ -219,7 +219,7 @@ impl Lead {
     /// The same owner in its next term: nobody has answered to that yet.
     pub(crate) fn renewed(self) -> Lead {
         let (acked, copied, witness_met, deserted) = (None, false, false, false);
-        Lead { acked, copied, witness_met, deserted, unmet_since: None, looked: None, resent: None, ..self }
+        Lead { acked, copied, witness_met, deserted, unmet_since: None, looked: None, sent: 0, ..self }
     }
 }
 

@@ -209,12 +209,12 @@ fn nothing_is_shown_before_the_replica_has_it() {
 }
 
 #[test]
-fn many_frames_are_on_their_way_to_the_replica_at_once_and_all_go_again_without_a_pause_when_the_first_is_lost() {
+fn a_window_of_frames_is_on_its_way_to_the_replica_and_all_follow_its_acks_when_the_first_is_lost() {
     let (mut world, room) = three(0);
     let tokens: Vec<u64> = (0..3_000).map(|n| world.publish(0, &room, &n.to_string())).collect();
     world.perform(0);
     let to_replica = world.wires.values_mut().max_by_key(|wire| wire.len()).unwrap();
-    assert_eq!(to_replica.len(), tokens.len());
+    assert!((1_000..1_500).contains(&to_replica.len()), "{}", to_replica.len());
     to_replica.pop_front();
     world.pass(Duration::from_millis(300));
     assert!(tokens.iter().all(|token| matches!(world.published(0, *token), Some(Ok(_)))));
