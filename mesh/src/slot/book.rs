@@ -37,6 +37,7 @@ use crate::{
 use room::BookRoom;
 
 mod heir;
+mod interest;
 mod room;
 
 /// Bytes and frames that may wait for the replica in one slot; beyond them publishes are refused as `overloaded`.
@@ -352,31 +353,6 @@ impl Book {
                 Some(limits) => room.log.push(frame.clone(), limits),
                 None => room.log.clear(),
             }
-        }
-    }
-
-    /// Some who were shown what was shown here so far are in another lineage, or will be.
-    pub(crate) fn part(&mut self) {
-        // What was inherited counts already, also what was not shown again yet.
-        self.parted = self.parted.max(self.shown);
-    }
-
-    /// Whether members of one of these nodes are shown what is shown here.
-    pub(crate) fn is_followed_by(&self, is: impl Fn(NodeId) -> bool) -> bool {
-        self.rooms.values().flat_map(|room| &room.nodes).any(|node| is(*node))
-    }
-
-    /// Nothing goes to `node` any more until it asks again.
-    pub(crate) fn drop_node(&mut self, node: NodeId) {
-        self.drop_nodes(|have| have == node);
-        self.end_leases_of(node);
-    }
-
-    /// Nothing but volatile messages goes to those nodes any more until they ask again.
-    pub(crate) fn drop_nodes(&mut self, is: impl Fn(NodeId) -> bool) {
-        if self.is_followed_by(&is) {
-            self.part();
-            self.rooms.values_mut().for_each(|room| room.nodes.retain(|have| !is(*have)));
         }
     }
 
