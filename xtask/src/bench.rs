@@ -38,7 +38,7 @@ pub(crate) struct Options {
     /// Only peers whose name contains this; repeatable. Nothing is written then: the page compares all.
     #[arg(long)]
     peer: Vec<String>,
-    /// Only scenarios whose name contains this; repeatable. The tables of the others stay as they are.
+    /// Only scenarios whose name contains this, or ends so if a colon follows; repeatable. The tables of the others stay as they are.
     #[arg(long)]
     scenario: Vec<String>,
     /// Print the result without writing the page.
@@ -58,7 +58,8 @@ pub(crate) struct Options {
 /// Builds everything, runs the contest, prints and writes the result; true when Starling kept what it promises throughout.
 pub(crate) fn command(options: &Options) -> Result<bool> {
     let contest = if options.cluster { &cluster::CONTEST } else { &single::CONTEST };
-    let scenarios: Vec<_> = contest.scenarios.iter().filter(|one| is_wanted(one.name, &options.scenario)).collect();
+    let scenarios: Vec<_> =
+        contest.scenarios.iter().filter(|one| is_wanted(&format!("{}:", one.name), &options.scenario)).collect();
     let takes_part = |peer: &&Peer| scenarios.iter().any(|scenario| scenario.is_for(peer));
     let wanted = contest.peers.iter().filter(|peer| is_wanted(peer.name, &options.peer));
     let peers: Vec<&'static Peer> = wanted.filter(takes_part).collect();
