@@ -251,6 +251,11 @@ impl Mesh {
         batch.into_iter().map(lost).filter(|lost| *lost).count()
     }
 
+    /// Bytes that wait in a lane to a node; 0 where there is no link.
+    pub fn queued_bytes(&self, to: NodeId, lane: u8) -> usize {
+        self.shared.links.load().get(&to).and_then(|link| link.lane(lane)).map_or(0, Lane::queued_bytes)
+    }
+
     /// Asks a node and waits for its answer. Dropping the future withdraws the question, which the peer may have seen.
     pub fn request(
         &self,

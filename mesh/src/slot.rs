@@ -46,6 +46,7 @@ mod limits;
 mod lives;
 mod log;
 mod news;
+mod pace;
 mod placing;
 mod presence;
 mod publish;
@@ -72,6 +73,7 @@ use follower::Follower;
 pub use history::{Found, History, Scanned, Want};
 pub use limits::{Keep, Limits, Retention};
 pub use news::News;
+use pace::Pace;
 use presence::Presence;
 #[cfg(fuzzing)]
 pub(crate) use presence::assert_one_form;
@@ -187,7 +189,7 @@ pub enum Output {
         /// What.
         answer: Answer,
     },
-    /// Give the bytes to the lane of the peer; `handle_send_failed` if it does not take them.
+    /// Give the bytes to the lane of the peer; `handle_send_failed` if it does not take them, and `look_at_lanes` after the last.
     Send {
         /// The peer.
         to: NodeId,
@@ -358,6 +360,7 @@ pub struct Slots {
     attention: BTreeSet<u16>,
     /// Peers that must be told that frames for them were dropped, and in which lane.
     resync: BTreeSet<(NodeId, u8)>,
+    pace: Pace,
     sweep_at: Option<Instant>,
     sweep_turn: u16,
     /// Whether what is stamped here can be kept.
@@ -418,6 +421,7 @@ impl Slots {
             merges: 0,
             attention: BTreeSet::new(),
             resync: BTreeSet::new(),
+            pace: Pace::default(),
             sweep_at: None,
             sweep_turn: 0,
             storage: Ok(()),
@@ -530,6 +534,7 @@ impl Slots {
     fn send(&mut self, to: NodeId, slot: u16, frame: Bytes) {
         if self.links.contains(&to) {
             let lane = lane_of(slot);
+            self.pace.note(to, lane, frame.len());
             self.outputs.push_back(Output::Send { to, lane, frame });
         }
     }

@@ -174,6 +174,7 @@ metrics! {
     mesh_lane_frames: By<Lane, Counter> = "Frames sent in a lane of any link";
     mesh_lane_bytes: By<Lane, Counter> = "Bytes sent in a lane of any link";
     mesh_lane_refused: By<Lane, Counter> = "Frames a lane did not take because it was full";
+    mesh_waiting_slots: Gauge = "Slots whose messages wait for room in a lane";
     mesh_rtt_seconds: SecondsGauge = "Largest smoothed round trip of all links";
     mesh_udp_receive_buffer_bytes: Gauge = "What the kernel keeps of datagrams that were not read yet";
     mesh_udp_drops: Counter = "Datagrams that the kernel threw away because that was full";

@@ -64,11 +64,17 @@ pub(crate) enum Waiter {
 pub(crate) struct Tailed {
     pub(crate) frame: Arc<Frame>,
     /// Bytes of the frames before it, counted from some earlier one.
-    pub(crate) start: u64,
+    pub(crate) start: usize,
     /// As the replica gets it, and the term in which that was said.
     pub(crate) keep: Bytes,
     pub(crate) said_in: TermId,
     pub(crate) waiting: SmallVec<[Waiter; 1]>,
+}
+
+impl Tailed {
+    fn end(&self) -> usize {
+        self.start + self.frame.payload.len() + TAIL_OVERHEAD
+    }
 }
 
 /// What a publish is judged by.
@@ -118,7 +124,6 @@ pub(crate) struct Book {
     pub(crate) origins: Origins,
     pub(crate) ids: Ids,
     pub(crate) tail: VecDeque<Tailed>,
-    tail_bytes: usize,
     /// Which terms stamped what.
     pub(crate) starts: Starts,
     /// Frames up to here may have been shown to somebody who has gone over to another lineage by now, or will.
@@ -143,7 +148,6 @@ impl Book {
             origins: Origins::default(),
             ids: Ids::default(),
             tail: VecDeque::new(),
-            tail_bytes: 0,
             starts: Starts::new(stamped),
             parted: n,
             doubts: BTreeMap::new(),
@@ -261,7 +265,7 @@ impl Book {
             Err(refusal) => return Verdict::Refuse(refusal),
             Ok(()) => {}
         }
-        if self.tail_bytes > TAIL_BYTES_MAX || self.tail.len() > TAIL_FRAMES_MAX {
+        if self.tail_bytes() > TAIL_BYTES_MAX || self.tail.len() > TAIL_FRAMES_MAX {
             return Verdict::Refuse(Refusal::BUSY);
         }
         self.n += 1;
@@ -283,9 +287,13 @@ impl Book {
     }
 
     fn push(&mut self, frame: Arc<Frame>, keep: Bytes, said_in: TermId) {
-        self.tail_bytes += frame.payload.len() + TAIL_OVERHEAD;
-        let start = self.tail.back().map_or(0, |last| last.start + (last.frame.payload.len() + TAIL_OVERHEAD) as u64);
+        let start = self.tail.back().map_or(0, Tailed::end);
         self.tail.push_back(Tailed { frame, start, keep, said_in, waiting: SmallVec::new() });
+    }
+
+    /// What the tail weighs.
+    pub(crate) fn tail_bytes(&self) -> usize {
+        self.tail.front().zip(self.tail.back()).map_or(0, |(first, last)| last.end() - first.start)
     }
 
     /// As replica: keeps the owner's next frame; `false` if another one comes first.
@@ -336,7 +344,6 @@ impl Book {
             return None;
         }
         let tailed = self.tail.pop_front()?;
-        self.tail_bytes = self.tail_bytes.saturating_sub(tailed.frame.payload.len() + TAIL_OVERHEAD);
         self.show(&tailed.frame, Some(limits), now_ms);
         Some(tailed)
     }

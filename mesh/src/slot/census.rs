@@ -56,13 +56,13 @@ impl Slots {
     /// When the oldest message was published that waits here for its second copy, Unix milliseconds. Costs as much as a
     /// census.
     pub fn waits_since(&self) -> Option<u64> {
-        let oldest = |slot: &Slot| match slot {
+        let oldest = |(number, slot): (&u16, &Slot)| {
+            let Slot::Owner(book) = slot else { return None };
+            let acked = self.seats.get(number).and_then(|seat| seat.lead()?.acked).unwrap_or(0);
             // What is published again, or comes from another lineage, has the time that it had there.
-            Slot::Owner(book) => {
-                book.tail.iter().find(|tailed| !tailed.frame.is_again()).map(|tailed| tailed.frame.time_ms)
-            }
-            Slot::Follower(_) => None,
+            let mut frames = book.tail.iter().map(|tailed| &tailed.frame);
+            frames.find(|frame| frame.n > acked && !frame.is_again()).map(|frame| frame.time_ms)
         };
-        self.slots.values().filter_map(oldest).min()
+        self.slots.iter().filter_map(oldest).min()
     }
 }

@@ -180,18 +180,20 @@ pub(crate) struct Unanswered {
     frame: Frame,
     pub(crate) ask: Ask,
     deadline: Instant,
-    /// When it was last sent; `None` = never, so it certainly had no effect.
+    /// When it was last sent; `None` = never.
     sent_at: Option<Instant>,
+    /// It is to be sent, for the first time or again, as soon as the lane has room.
+    is_due: bool,
 }
 
 impl Unanswered {
     pub(crate) fn new(frame: Frame, ask: Ask, deadline: Instant) -> Unanswered {
-        Unanswered { frame, ask, deadline, sent_at: None }
+        Unanswered { frame, ask, deadline, sent_at: None, is_due: true }
     }
 
     /// What its asker is told when no answer came in time.
     pub(crate) fn refusal(&self) -> Refusal {
-        if self.sent_at.is_some() { Refusal::Timeout } else { UNREACHABLE }
+        refusal_of(&self.frame, UNREACHABLE)
     }
 
     pub(crate) fn into_frame(self) -> Frame {
@@ -204,7 +206,7 @@ impl Unanswered {
 
     /// Its bytes for the owner, which takes it only if it took `before`, and is believed to lead that lineage.
     fn send(&mut self, before: u64, lineage: u64, now: Instant) -> Bytes {
-        self.sent_at = Some(now);
+        (self.sent_at, self.is_due) = (Some(now), false);
         if self.frame.lineage == 0 {
             self.frame.lineage = lineage;
         }
@@ -246,37 +248,47 @@ impl Follower {
         }
     }
 
-    /// Queues a publish; when the queue is full nothing is kept and its asker is to be refused.
-    pub(crate) fn enqueue(&mut self, unanswered: Unanswered) -> Result<(), Ask> {
+    /// Queues a publish; when the queue is full nothing is kept, and its asker is to be refused in these words.
+    pub(crate) fn enqueue(&mut self, unanswered: Unanswered) -> Result<(), (Ask, Refusal)> {
         let bytes = self.unanswered_bytes + unanswered.bytes();
         if self.unanswered.len() >= UNANSWERED_MAX || bytes > UNANSWERED_BYTES_MAX {
-            return Err(unanswered.ask);
+            return Err((unanswered.ask, refusal_of(&unanswered.frame, Refusal::BUSY)));
         }
         self.unanswered_bytes = bytes;
         self.unanswered.push_back(unanswered);
         Ok(())
     }
 
-    /// The newest publish, to be sent at once unless others must be sent again before it.
+    /// What its unanswered publishes weigh.
+    pub(crate) fn unanswered_bytes(&self) -> usize {
+        self.unanswered_bytes
+    }
+
+    /// The newest publish, to be sent at once unless others must be sent before it.
     pub(crate) fn newest_to_send(&mut self, lineage: u64, now: Instant) -> Option<Bytes> {
-        if self.again {
+        let before = self.unanswered.iter().nth_back(1);
+        if self.again || before.is_some_and(|before| before.is_due) {
             return None;
         }
-        let before = self.unanswered.iter().nth_back(1).map_or(0, |unanswered| unanswered.frame.origin.oseq);
+        let before = before.map_or(0, |before| before.frame.origin.oseq);
         self.unanswered.back_mut().map(|unanswered| unanswered.send(before, lineage, now))
     }
 
-    /// What is to be sent again, in order: all that is unanswered, or only what has been so for long.
-    pub(crate) fn due_to_send(&mut self, all: bool, lineage: u64, now: Instant) -> Vec<Bytes> {
-        let mut before = 0;
-        let mut due = Vec::new();
+    /// What is to be sent, in order, until `room` bytes are used up: all that is unanswered, or only what was never sent or has been
+    /// unanswered for long. And whether more is left.
+    pub(crate) fn due_to_send(&mut self, all: bool, mut room: usize, lineage: u64, now: Instant) -> (Vec<Bytes>, bool) {
+        let (mut before, mut due, mut more) = (0, Vec::new(), false);
         for unanswered in &mut self.unanswered {
-            if all || is_overdue(unanswered.sent_at, now) {
-                due.push(unanswered.send(before, lineage, now));
+            unanswered.is_due |= all || is_overdue(unanswered.sent_at, now);
+            if unanswered.is_due && room > 0 {
+                let bytes = unanswered.send(before, lineage, now);
+                room = room.saturating_sub(bytes.len());
+                due.push(bytes);
             }
+            more |= unanswered.is_due;
             before = unanswered.frame.origin.oseq;
         }
-        due
+        (due, more)
     }
 
     /// Rooms whose interest is to be said again: all that have no answer, or only those without one for long.
@@ -314,6 +326,11 @@ impl Follower {
     pub(crate) fn is_waiting(&self) -> bool {
         !self.unanswered.is_empty() || self.rooms.values().any(|room| !room.is_following())
     }
+}
+
+/// `why` says that a publish had no effect. Of one that an owner may have stamped before, nobody knows that.
+pub(super) fn refusal_of(frame: &Frame, why: Refusal) -> Refusal {
+    if frame.is_again() { Refusal::Timeout } else { why }
 }
 
 fn is_overdue(said_at: Option<Instant>, now: Instant) -> bool {

@@ -22,9 +22,9 @@ use crate::{
     },
 };
 
-/// Bytes of a slot that are on their way to its replica at once; the rest of the tail follows its acks. No more than this is released by
-/// one ack either, so a hot room stays far from filling a lane, where it would lose frames and keep the other rooms waiting.
-const WINDOW_BYTES: u64 = 512 * 1024;
+/// Bytes of a slot that its replica is sent beyond what was shown. So a hot room stays far from filling that lane, where it would lose
+/// frames and keep the other rooms waiting; and whoever takes over inherits little that members would have to fetch.
+const WINDOW_BYTES: usize = 512 * 1024;
 
 impl Slots {
     /// The owner of our term says where it goes on from. What is held and agrees is kept; else the copy is made anew. Whether it was
@@ -179,7 +179,7 @@ impl Slots {
         }
         let Some(Slot::Owner(book)) = self.slots.get_mut(&number) else { return };
         let acked = lead.acked.unwrap_or(0);
-        let Some(window_end) = book.behind(acked).next().map(|first| first.start + WINDOW_BYTES) else { return };
+        let Some(window_end) = book.tail.front().map(|first| first.start + WINDOW_BYTES) else { return };
         let mut frames = Vec::new();
         for tailed in book.behind(acked.max(lead.sent)).take_while(|tailed| tailed.start < window_end) {
             if tailed.said_in != term.id {
@@ -193,14 +193,15 @@ impl Slots {
         }
     }
 
-    /// Shows what may be shown and was not.
+    /// Shows what may be shown and was not, as far as the lanes have room (`pace`).
     pub(super) fn release_tail(&mut self, number: u16, now_ms: u64) {
         let Some(seat) = self.seats.get(&number) else { return };
         let (false, Some(lead)) = (seat.gives_way(), seat.lead()) else { return };
         let upto = if seat.is_alone() { u64::MAX } else { lead.acked.unwrap_or(0) };
         let limits = self.config.limits.clone();
         let mut shown = false;
-        while let Some(Slot::Owner(book)) = self.slots.get_mut(&number)
+        while self.may_show(number, upto, now_ms)
+            && let Some(Slot::Owner(book)) = self.slots.get_mut(&number)
             && let Some(tailed) = book.show_next(upto, &limits, now_ms)
         {
             shown = true;

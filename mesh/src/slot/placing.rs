@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 
 use super::{
     Slot, Slots,
-    seat::{Hole, Role, Source},
+    seat::{Hole, Role, Seat, Source},
 };
 use crate::{
     NodeId,
@@ -141,8 +141,28 @@ impl Slots {
         if term.triple.quorum() > 1 && term.triple.members().all(silent) {
             return self.begin_lineage(number, now, now_ms);
         }
-        if let Some(triple) = self.wanted(number, now) {
+        self.change_seats(number, now, now_ms);
+    }
+
+    /// Asks for the seats that are wanted; for another owner only when all that was stamped here is shown.
+    fn change_seats(&mut self, number: u16, now: Instant, now_ms: u64) {
+        let wanted = self.wanted(number, now);
+        let hands_over = wanted.is_some_and(|triple| triple.owner != self.me());
+        let (Some(Slot::Owner(book)), Some(lead)) =
+            (self.slots.get(&number), self.seats.get_mut(&number).and_then(Seat::lead_mut))
+        else {
+            return;
+        };
+        if hands_over && !(book.tail.is_empty() && lead.acked == Some(book.n)) {
+            lead.busy_looks = lead.busy_looks.saturating_add(1);
+            return;
+        }
+        let was_busy = std::mem::take(&mut lead.busy_looks) > 0;
+        if let Some(triple) = wanted {
             self.ask(number, triple, now, now_ms);
+        }
+        if was_busy {
+            self.publish_held(number, now, now_ms);
         }
     }
 
@@ -247,12 +267,7 @@ impl Slots {
         let first = ring[0].filter(|node| *node != owner.node).and_then(life);
         if let Some(first) = first {
             if first == replica {
-                let Some(Slot::Owner(book)) = self.slots.get(&number) else { return None };
-                let ready = lead.copied
-                    && !lead.recalls
-                    && lead.unasked.is_none()
-                    && book.tail.is_empty()
-                    && lead.acked == Some(book.n);
+                let ready = lead.copied && !lead.recalls && lead.unasked.is_none() && lead.acked.is_some();
                 let witness = witness.filter(|witness| *witness != replica);
                 return ready.then_some(Triple { owner: first, replica: Some(owner), witness });
             }
@@ -277,7 +292,7 @@ impl Slots {
 
     /// Whether another slot may be moved now: each costs a copy.
     fn may_move(&self) -> bool {
-        let copying = |seat: &&super::seat::Seat| match &seat.role {
+        let copying = |seat: &&Seat| match &seat.role {
             Role::Leads(lead) => !seat.is_alone() && !lead.copied,
             Role::Copies(copy) => copy.hole != Hole::Closed,
             Role::Watches(_) => false,

@@ -8,7 +8,7 @@ use std::time::Instant;
 use super::{
     Answer, Ask, Publish, Seat, Slot, Slots, Stamp,
     book::{MERGED, Rules, Verdict, Waiter},
-    follower::{Follower, Unanswered},
+    follower::{Follower, Unanswered, refusal_of},
     history::UNREACHABLE,
 };
 use crate::{
@@ -68,9 +68,9 @@ impl Slots {
         let limits = self.config.limits.clone();
         self.slot(number);
         let seat = self.seats.get_mut(&number);
-        if let Some(lead) = seat.filter(|seat| seat.gives_way()).and_then(|seat| seat.lead_mut()) {
+        if let Some(lead) = seat.filter(|seat| seat.is_closed()).and_then(|seat| seat.lead_mut()) {
             if lead.held.len() >= HELD_MAX {
-                return self.answer(ask, Answer::Published(Err(Refusal::BUSY)));
+                return self.answer(ask, Answer::Published(Err(refusal_of(&frame, Refusal::BUSY))));
             }
             return lead.held.push_back((frame, ask, now + limits.patience));
         }
@@ -97,10 +97,7 @@ impl Slots {
                         self.attend(number, now);
                         self.send_newest(number, now);
                     }
-                    Err(ask) => {
-                        let why = Refusal::BUSY;
-                        self.answer(ask, Answer::Published(Err(why)));
-                    }
+                    Err((ask, why)) => self.answer(ask, Answer::Published(Err(why))),
                 }
             }
         }
@@ -111,7 +108,7 @@ impl Slots {
         let (number, origin) = (frame.slot, frame.origin);
         let limits = self.config.limits.clone();
         self.slot(number);
-        if self.seats.get(&number).is_some_and(Seat::gives_way) {
+        if self.seats.get(&number).is_some_and(Seat::is_closed) {
             // It comes again, here or to the next owner.
             return;
         }
@@ -217,7 +214,7 @@ impl Slots {
 
     /// Publishes what came while the slot was being handed over and was not.
     pub(super) fn publish_held(&mut self, number: u16, now: Instant, now_ms: u64) {
-        let lead = self.seats.get_mut(&number).filter(|seat| !seat.gives_way()).and_then(|seat| seat.lead_mut());
+        let lead = self.seats.get_mut(&number).filter(|seat| !seat.is_closed()).and_then(|seat| seat.lead_mut());
         let held = lead.map(|lead| std::mem::take(&mut lead.held)).unwrap_or_default();
         for (frame, ask, _) in held {
             self.publish_frame(frame, ask, true, now, now_ms);
@@ -235,30 +232,39 @@ impl Slots {
             && lead.held.front().is_some_and(|(.., until)| *until <= now)
             && let Some((frame, ask, _)) = lead.held.pop_front()
         {
-            // Who led the slot before may have stamped it.
-            let why = if frame.is_again() { Refusal::Timeout } else { UNREACHABLE };
-            self.answer(ask, Answer::Published(Err(why)));
+            self.answer(ask, Answer::Published(Err(refusal_of(&frame, UNREACHABLE))));
         }
     }
 
     /// Sends the newest publish of the slot, unless it has to wait.
     fn send_newest(&mut self, number: u16, now: Instant) {
-        let lineage = self.lineage_of(number);
-        if let Some((owner, follower)) = self.reachable(number)
+        let (lineage, room) = (self.lineage_of(number), self.room_to_owner(number));
+        if room == 0 {
+            self.pace.wait(number);
+        } else if let Some((owner, follower)) = self.reachable(number)
             && let Some(frame) = follower.newest_to_send(lineage, now)
         {
             self.send(owner, number, frame);
         }
     }
 
-    /// Sends unanswered publishes of the slot again, in order: all, or only those that wait for long.
+    /// Sends unanswered publishes of the slot, in order and as far as the lane has room: all, or only those that are due.
     pub(super) fn resend(&mut self, number: u16, all: bool, now: Instant) {
-        let lineage = self.lineage_of(number);
-        if let Some((owner, follower)) = self.reachable(number) {
-            for frame in follower.due_to_send(all, lineage, now) {
-                self.send(owner, number, frame);
-            }
+        let (lineage, room) = (self.lineage_of(number), self.room_to_owner(number));
+        let Some((owner, follower)) = self.reachable(number) else { return };
+        let (frames, more) = follower.due_to_send(all, room, lineage, now);
+        for frame in frames {
+            self.send(owner, number, frame);
         }
+        if more {
+            self.pace.wait(number);
+        }
+    }
+
+    /// Bytes of publishes that the lane to the slot's owner takes.
+    fn room_to_owner(&mut self, number: u16) -> usize {
+        let waiting = self.reachable(number).map(|(owner, follower)| (owner, follower.unanswered_bytes()));
+        waiting.map_or(0, |(owner, bytes)| self.pace.room(owner, number, bytes))
     }
 
     /// The lineage that the slot is in, as far as this node knows; 0 = it knows of none.

@@ -23,6 +23,9 @@ use crate::wire::{
 /// How long it is believed of a node that it is in another lineage. By then whoever leads that was reached, or is gone.
 const APART: Duration = Duration::from_secs(3);
 
+/// A slot is handed over between two frames. One that has no such moment at so many looks stops stamping until it has.
+const BUSY_LOOKS: u32 = 10;
+
 /// See the module.
 #[derive(Debug)]
 pub(crate) struct Seat {
@@ -63,6 +66,8 @@ pub(crate) struct Lead {
     pub(crate) looked: Option<u64>,
     /// The replica was sent the tail up to here.
     pub(crate) sent: u64,
+    /// Looks in a row at which the slot was to be handed over, and had frames that were not shown yet.
+    pub(crate) busy_looks: u32,
     /// Publishes of this node that came while the slot is being handed over, and until when each may wait.
     pub(crate) held: VecDeque<(Frame, Ask, Instant)>,
     /// What was asked before all was shown that may have been shown before.
@@ -191,7 +196,12 @@ impl Seat {
         self.voted.filter(|_| self.is_handing_over()).map(|(_, since)| since)
     }
 
-    /// It takes no publishes for now: another owner will.
+    /// It takes no publishes for now.
+    pub(crate) fn is_closed(&self) -> bool {
+        self.gives_way() || self.lead().is_some_and(|lead| lead.busy_looks >= BUSY_LOOKS)
+    }
+
+    /// It neither stamps nor shows for now: another owner will.
     pub(crate) fn gives_way(&self) -> bool {
         self.is_handing_over() || self.lead().is_some_and(|lead| lead.merge.is_some() || lead.recalls)
     }
@@ -219,7 +229,7 @@ impl Lead {
     /// The same owner in its next term: nobody has answered to that yet.
     pub(crate) fn renewed(self) -> Lead {
         let (acked, copied, witness_met, deserted) = (None, false, false, false);
-        Lead { acked, copied, witness_met, deserted, unmet_since: None, looked: None, sent: 0, ..self }
+        Lead { acked, copied, witness_met, deserted, unmet_since: None, looked: None, sent: 0, busy_looks: 0, ..self }
     }
 }
 

@@ -15,6 +15,7 @@ use crate::{
 mod census;
 mod minority;
 mod news;
+mod pace;
 mod paging;
 mod presence;
 mod schedule;
@@ -317,7 +318,11 @@ impl World {
                 | Output::Read { .. }) => at.perform(output, self.now, self.now_ms),
             }
         }
-        moved
+        // All lanes of a link are one wire here.
+        let queued = |to: NodeId, _| self.wires.get(&(node, to.0)).into_iter().flatten().map(Bytes::len).sum();
+        let slots = &mut self.nodes[usize::from(node)].slots;
+        slots.look_at_lanes(queued, self.now, self.now_ms);
+        moved || slots.has_output()
     }
 
     /// The node that leads the room's slot.

@@ -22,7 +22,8 @@ impl Slots {
             Some(Slot::Follower(follower)) => follower.retry_at,
             Some(Slot::Owner(_)) | None => None,
         });
-        retries.chain(self.sweep_at).chain(self.presence.poll_timeout()).chain(self.tick_timeout()).min()
+        let others = [self.sweep_at, self.presence.poll_timeout(), self.tick_timeout(), self.pace.poll_timeout()];
+        retries.chain(others.into_iter().flatten()).min()
     }
 
     /// Does what is due.

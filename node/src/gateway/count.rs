@@ -25,6 +25,7 @@ pub(super) struct Counted {
     interest: i64,
     namespaces: i64,
     held: i64,
+    paced: i64,
     slots: Census,
     /// When the members last changed, until every slot of this node has its second copy.
     unsettled: Option<Instant>,
@@ -51,6 +52,8 @@ impl Gateway {
         let metrics = &self.context.metrics;
         metrics.namespaces.inc_by(namespaces - mem::replace(&mut self.counted.namespaces, namespaces));
         metrics.held_bytes.inc_by(held - mem::replace(&mut self.counted.held, held));
+        let paced = size(self.slots.waiting_for_lanes());
+        metrics.mesh_waiting_slots.inc_by(paced - mem::replace(&mut self.counted.paced, paced));
         self.count_slots();
         self.look_at_copies(now);
         self.look_at_queues();

@@ -149,6 +149,9 @@ impl Gateway {
         if !self.sends.is_empty() {
             self.send(now);
         }
+        if let Some(mesh) = &self.context.mesh {
+            self.slots.look_at_lanes(|node, lane| mesh.queued_bytes(node, lane), now, clock::wall_ms());
+        }
     }
 
     /// Gives peers what they may miss; what they will miss is counted.

@@ -254,14 +254,15 @@ impl Storm {
             while let Some(output) = self.nodes[at].slots.as_mut().and_then(Slots::poll_output) {
                 self.perform_one(at, output, &mut refused);
             }
-            if refused.is_empty() {
-                break;
-            }
-            let now = self.instant();
+            let (now, now_ms) = (self.instant(), self.wall(at));
+            let Node { slots: Some(slots), full, .. } = &mut self.nodes[at] else { break };
             for (to, lane) in refused {
-                if let Some(slots) = &mut self.nodes[at].slots {
-                    slots.handle_send_failed(to, lane, now);
-                }
+                slots.handle_send_failed(to, lane, now);
+            }
+            let is_full = |to: NodeId, lane| full.get(&(usize::from(to.0), lane)).is_some_and(|left| *left > 0);
+            slots.look_at_lanes(|to, lane| if is_full(to, lane) { crate::LANE_SOFT_BYTES } else { 0 }, now, now_ms);
+            if !slots.has_output() {
+                break;
             }
         }
         self.set_alarm(at);
