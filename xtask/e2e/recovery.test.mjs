@@ -279,7 +279,7 @@ describe("recovery by configuration", () => {
   before(async () => {
     const file = path(folder, "starling.toml");
     writeFileSync(file, RULES);
-    cluster = await startCluster(1, ["--config", file]);
+    cluster = await startCluster(1, ["--config", file], { STARLING_SERVER__SHARDS: "1" });
     way = await Way.to(cluster.nodes[0].url);
   });
   after(async () => {
@@ -299,6 +299,18 @@ describe("recovery by configuration", () => {
     assert.equal((await guest.connected(2)).recovered, true);
     await until(() => guest.values("m").length === 30, 8_000, () => `30 messages, got ${guest.values("m").length}`);
     assert.deepEqual(guest.values("m"), range(0, 30));
+  });
+
+  test("who polls comes back to the very thread on which its old session waits for a poll", async () => {
+    const speaker = await connect(cluster.nodes[0].url);
+    const guest = await Guest.at(way.url, { ...MODES.polling, reconnectionDelay: 500, reconnectionDelayMax: 500 });
+    const room = freshRoom();
+    await join(guest.socket, room);
+    way.lose();
+    // It answers the last poll, which nobody hears.
+    await publish(speaker, room, "m", [0]);
+    assert.equal((await guest.connected(2)).recovered, true);
+    await until(() => guest.values("m").length === 1, 8_000, () => "what it missed");
   });
 
   test("who is away longer than the window begins anew, and is not given half of it", async () => {
