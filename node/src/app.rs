@@ -41,7 +41,7 @@ use crate::{
 };
 use start::{Begun, Ends, Node, Serving};
 #[cfg(test)]
-pub(crate) use start::{gateway_alone, gateway_with_inbox};
+pub(crate) use start::{gateway_alone, gateway_with_inbox, parts_alone};
 
 /// How often the admin thread shows that it lives and looks after the store.
 const BEAT: Duration = Duration::from_secs(1);

@@ -4,28 +4,23 @@
 //! the admin thread samples; shards look at `Pressure`. What the allocator keeps for the next request is not used, however
 //! long it stays resident: otherwise a level that was reached once would never be left.
 
-use std::{
-    fs,
-    path::Path,
-    time::{Duration, Instant},
-};
+use std::{fs, path::Path, time::Duration};
 
-use malloc_info::info::TotalType;
 use tokio::time::sleep;
 
 use crate::{
-    clock,
     config::{Config, Size},
     context::Context,
     pressure::{self, Level},
 };
 
+/// Its own thread gives the system back what has been free for ten seconds. That of glibc keeps nearly all that a burst needed.
+#[cfg(all(feature = "jemalloc", not(test)))]
+#[global_allocator]
+static ALLOCATOR: tikv_jemallocator::Jemalloc = tikv_jemallocator::Jemalloc;
+
 /// How often memory is looked at.
 const SAMPLE_EVERY: Duration = Duration::from_millis(200);
-/// How often the allocator is asked what it keeps free, at most. It stops for as long as it counts, so that it is asked only
-/// when memory seems short, and has `RESTS` times as long to itself afterwards.
-const ASK_EVERY: Duration = Duration::from_secs(1);
-const RESTS: u32 = 50;
 /// Where control groups are.
 const GROUPS: &str = "/sys/fs/cgroup";
 /// Version 1 of control groups says this much or more when it means no limit.
@@ -34,7 +29,7 @@ const UNLIMITED: u64 = 1 << 60;
 /// Looks after the level of memory pressure, for as long as the node lives.
 pub(crate) async fn watch(context: &Context) {
     let usual = usual();
-    let (mut before, mut spare) = (Level::Calm, Spare::default());
+    let mut before = Level::Calm;
     loop {
         let limit = limit(&context.settings().config, usual);
         context.metrics.memory_limit_bytes.set(i64::try_from(limit).unwrap_or(i64::MAX));
@@ -42,7 +37,7 @@ pub(crate) async fn watch(context: &Context) {
         let limit = if limit == 0 { u64::MAX } else { limit };
         let Some(resident) = resident() else { continue };
         let short = pressure::level(before, resident, limit) > Level::Calm;
-        let used = if short { resident.saturating_sub(spare.look(clock::now())) } else { resident };
+        let used = if short { resident.saturating_sub(spare().unwrap_or(0)) } else { resident };
         let level = pressure::level(before, used, limit);
         if level == before {
             continue;
@@ -76,34 +71,25 @@ fn usual() -> u64 {
     allowed().map_or(0, |allowed| allowed / 5 * 4)
 }
 
-fn resident() -> Option<u64> {
+/// Bytes of this process that are in memory.
+pub(crate) fn resident() -> Option<u64> {
     let pages = procfs::process::Process::myself().ok()?.statm().ok()?.resident;
     Some(pages.saturating_mul(procfs::page_size()))
 }
 
-/// What the allocator keeps for the next request, as it last said.
-#[derive(Debug, Default)]
-struct Spare {
-    bytes: u64,
-    ask_at: Option<Instant>,
-}
-
-impl Spare {
-    fn look(&mut self, now: Instant) -> u64 {
-        if self.ask_at.is_none_or(|at| at <= now) {
-            self.bytes = spare().unwrap_or(0);
-            let took = clock::now().saturating_duration_since(now);
-            self.ask_at = Some(now + ASK_EVERY.max(took * RESTS));
-        }
-        self.bytes
-    }
-}
-
-/// Bytes of free pieces in all heaps. Nearly all of them are resident: a piece was in use before it was free.
+/// Resident bytes that the allocator keeps for the next request: what was freed lately, and gaps between what is in use.
+#[cfg(feature = "jemalloc")]
 fn spare() -> Option<u64> {
-    let heaps = malloc_info::malloc_info().ok()?;
-    let free = heaps.total.iter().filter(|total| matches!(total.r#type, TotalType::Fast | TotalType::Rest));
-    Some(free.map(|total| total.size as u64).sum())
+    use tikv_jemalloc_ctl::{epoch, stats};
+    epoch::advance().ok()?;
+    let used = stats::allocated::read().ok()? + stats::metadata::read().ok()?;
+    Some(stats::resident::read().ok()?.saturating_sub(used) as u64)
+}
+
+/// Of a program's own allocator nothing is known.
+#[cfg(not(feature = "jemalloc"))]
+fn spare() -> Option<u64> {
+    None
 }
 
 /// What the control group of this process, or one above it, allows at most.
@@ -162,19 +148,16 @@ mod tests {
     }
 
     #[test]
-    fn what_was_freed_and_is_not_given_back_is_spare_and_looked_at_once_a_second() {
-        const PIECES: usize = 20_000;
+    #[cfg(feature = "jemalloc")]
+    fn what_was_freed_and_cannot_be_given_back_is_spare() {
+        const PIECES: usize = 100_000;
         const BYTES: usize = 600;
-        // Every second piece stays, so that nothing can be given back.
+        // Every second piece stays, so that no page is free.
         let mut pieces: Vec<Option<Vec<u8>>> = (0..PIECES).map(|_| Some(vec![1; BYTES])).collect();
-        let (mut early, start) = (Spare::default(), clock::now());
-        let before = early.look(start);
+        let before = spare().unwrap();
         pieces.iter_mut().step_by(2).for_each(|piece| drop(piece.take()));
-        let freed = (PIECES / 2 * BYTES) as u64;
-        assert_eq!(early.look(start), before, "too early to ask again");
-        let after = Spare::default().look(start);
-        // Other tests use memory meanwhile, and the thread has a few pieces ready.
+        let (freed, after) = ((PIECES / 2 * BYTES) as u64, spare().unwrap());
+        // Other tests use memory meanwhile.
         assert!(after >= before + freed / 2, "{before} bytes were spare, {after} are");
-        drop(pieces);
     }
 }

@@ -186,3 +186,6 @@ async fn fetch(shard: Rc<Shard>, read: u64, from: mesh::NodeId, request: Bytes) 
     let answer = mesh.request(from, request, FETCH_TIMEOUT).await.ok();
     shard.with(|gateway| gateway.handle_fetched(read, answer));
 }
+
+#[cfg(test)]
+mod crowd;

@@ -3,6 +3,7 @@
 mod backlog;
 mod frames;
 pub(crate) mod polling;
+pub(crate) mod socket;
 pub(crate) mod tcp;
 pub(crate) mod websocket;
 

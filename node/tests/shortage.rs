@@ -118,7 +118,7 @@ fn a_node_short_of_memory_gives_up_one_thing_after_the_other_and_lives() {
 }
 
 #[test]
-fn a_level_that_was_high_is_left_when_the_load_is_gone_although_its_memory_stays_resident() {
+fn a_level_that_was_high_is_left_when_the_load_is_gone() {
     /// How long messages are kept, here.
     const TTL: &str = "15s";
     /// From the end of the load on: messages expire, and what slots keep is swept within half a minute.
@@ -163,5 +163,32 @@ fn a_level_that_was_high_is_left_when_the_load_is_gone_although_its_memory_stays
     assert!(normal, "level {} with {} bytes resident, {full} at the highest", level(), resident());
     println!("{before} bytes before, {full} at the highest, {} when the level was normal again", resident());
     assert!(WebSocket::open(node.clients, FRESH_WEBSOCKET).is_ok(), "newcomers are welcome again");
+    node.stop().unwrap();
+}
+
+#[test]
+fn what_a_burst_needed_goes_back_to_the_system() {
+    const LOOK_EVERY: std::time::Duration = std::time::Duration::from_millis(500);
+    let node = Node::start_with(&[("STARLING_STORE__KIND", "memory")]);
+    let resident = || metric(&node, "process_resident_memory_bytes");
+    let before = resident();
+    // Each holds the beginning of a message. Those who come in between stay, and with them a piece of every part of the heap.
+    let (mut burst, mut staying) = (Vec::new(), Vec::new());
+    for _ in 0..400 {
+        let mut socket = WebSocket::connected(node.clients);
+        socket.raw(&[&b"\x81\xfe\xff\xff\0\0\0\0"[..], &[b'x'; 60_000]].concat());
+        burst.push(socket);
+        staying.push(WebSocket::connected(node.clients));
+    }
+    let needed = resident() - before;
+    assert!(needed > 20e6, "the burst took only {needed} bytes");
+    drop(burst);
+    let returned = (0..40).any(|_| {
+        std::thread::sleep(LOOK_EVERY);
+        resident() - before < needed / 2.0
+    });
+    println!("{} of {needed} bytes are resident still", resident() - before);
+    assert!(returned);
+    drop(staying);
     node.stop().unwrap();
 }

@@ -164,6 +164,15 @@ pub(crate) fn gateway_with_inbox(
     settings: &str,
     handler: impl Handler,
 ) -> anyhow::Result<(Gateway, mailbox::Receiver<Message>)> {
+    parts_alone(settings, handler).map(|(context, slots, inbox)| (Gateway::new(context, 0, slots), inbox))
+}
+
+/// What that is made of.
+#[cfg(test)]
+pub(crate) fn parts_alone(
+    settings: &str,
+    handler: impl Handler,
+) -> anyhow::Result<(Arc<Context>, Slots, mailbox::Receiver<Message>)> {
     use crate::config::{Facts, File, Sources, load};
     let allowed =
         ["join", "publish", "history", "presence", "broadcast"].map(|what| format!("allow_{what} = \"anonymous\"\n"));
@@ -177,7 +186,7 @@ pub(crate) fn gateway_with_inbox(
     let opened = open_store(&config)?;
     let (context, mut inboxes) = context(config, Arc::new(handler), &opened, (None, None), None)?;
     let slots = Slots::new(slots_config(&context, &opened, 0)?);
-    Ok((Gateway::new(context, 0, slots), inboxes.remove(0)))
+    Ok((context, slots, inboxes.remove(0)))
 }
 
 fn open_store(config: &Config) -> anyhow::Result<Opened> {

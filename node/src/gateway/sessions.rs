@@ -384,6 +384,6 @@ impl From<CloseReason> for metrics::CloseReason {
 }
 
 #[cfg(test)]
-mod crowd;
-#[cfg(test)]
 mod tests;
+#[cfg(test)]
+mod turns;

@@ -12,14 +12,15 @@ use std::{
     hint::black_box,
     io::{self, IoSlice, Read, Write},
     net::Shutdown,
-    os::fd::{AsRawFd, OwnedFd},
+    os::fd::OwnedFd,
     task::{Context, Poll},
 };
 
-use rustix::{io::Errno, net::SendFlags};
 use socket2::SockRef;
 use tokio::net::{TcpStream, UnixStream};
 use tokio_rustls::rustls::ServerConnection;
+
+use super::socket::Socket;
 
 /// What may wait unsent in the kernel before it begins no further segment for a client. Left alone it takes megabytes, a copy for
 /// each member that does not read, where no limit and no metric sees them. What is on its way is not counted, so a long line stays full.
@@ -33,7 +34,7 @@ pub(crate) fn limit_unsent(socket: &TcpStream) {
 /// See the module.
 #[derive(Debug)]
 pub(crate) struct Tcp {
-    socket: TcpStream,
+    socket: Socket,
     tls: Option<Box<RefCell<Tls>>>,
 }
 
@@ -47,7 +48,13 @@ pub(crate) struct Detached {
 impl Tcp {
     /// Bytes as they are.
     pub(crate) fn plain(socket: TcpStream) -> Tcp {
-        Tcp { socket, tls: None }
+        Tcp { socket: Socket::Kernel(socket), tls: None }
+    }
+
+    /// Bytes that never leave this thread.
+    #[cfg(test)]
+    pub(crate) fn in_memory(stream: std::sync::Arc<dyn super::socket::Stream>) -> Tcp {
+        Tcp { socket: Socket::Memory(stream), tls: None }
     }
 
     /// Two ends of a connection inside this process: ours, and one for whoever carries its bytes elsewhere.
@@ -67,12 +74,13 @@ impl Tcp {
     pub(crate) fn tls(socket: TcpStream, connection: ServerConnection) -> Tcp {
         // Nobody knows here whether decrypted bytes are left of the request: the first read tells.
         let tls = Tls { connection, encrypted: 0, decrypted: true };
-        Tcp { socket, tls: Some(Box::new(RefCell::new(tls))) }
+        Tcp { socket: Socket::Kernel(socket), tls: Some(Box::new(RefCell::new(tls))) }
     }
 
     /// Brings what a write reads into the processor's cache.
     pub(crate) fn warm(&self) {
-        black_box((self.socket.as_raw_fd(), self.tls.is_some()));
+        self.socket.warm();
+        black_box(self.tls.is_some());
     }
 
     /// Writes what the kernel takes now.
@@ -82,7 +90,7 @@ impl Tcp {
     #[inline(always)]
     pub(crate) fn try_write(&self, bytes: &[u8]) -> io::Result<usize> {
         match &self.tls {
-            None => write(&self.socket, bytes),
+            None => self.socket.write(bytes),
             Some(tls) => tls.borrow_mut().write(&self.socket, bytes),
         }
     }
@@ -94,7 +102,7 @@ impl Tcp {
 
     /// Undoes [`limit_unsent`], for last words: nobody will be there to offer them again.
     pub(crate) fn allow_unsent(&self) {
-        let _ = SockRef::from(&self.socket).set_tcp_notsent_lowat(i32::MAX.unsigned_abs());
+        let _ = SockRef::from(self.socket.kernel()).set_tcp_notsent_lowat(i32::MAX.unsigned_abs());
     }
 
     /// Reads what is there; 0 is the end.
@@ -103,14 +111,14 @@ impl Tcp {
     /// `WouldBlock` when nothing is there; any other error ends it.
     pub(crate) fn try_read(&self, buffer: &mut [u8]) -> io::Result<usize> {
         match &self.tls {
-            None => self.socket.try_read(buffer),
+            None => self.socket.read(buffer),
             Some(tls) => tls.borrow_mut().read(&self.socket, buffer),
         }
     }
 
     /// Whether the kernel has more for TLS, whose reads end with a record however much room they are given.
     pub(crate) fn has_ciphertext(&self) -> bool {
-        self.tls.is_some() && rustix::io::ioctl_fionread(&self.socket).is_ok_and(|bytes| bytes > 0)
+        self.tls.is_some() && rustix::io::ioctl_fionread(self.socket.kernel()).is_ok_and(|bytes| bytes > 0)
     }
 
     /// Whether a read may bring something.
@@ -128,7 +136,7 @@ impl Tcp {
 
     /// Completes when the kernel takes bytes. Cancel safe.
     pub(crate) async fn writable(&self) -> io::Result<()> {
-        self.socket.writable().await
+        self.socket.kernel().writable().await
     }
 
     /// Tells the peer that nothing follows.
@@ -136,7 +144,7 @@ impl Tcp {
         if let Some(tls) = &self.tls {
             tls.borrow_mut().say_goodbye(&self.socket);
         }
-        let _ = SockRef::from(&self.socket).shutdown(Shutdown::Write);
+        let _ = SockRef::from(self.socket.kernel()).shutdown(Shutdown::Write);
     }
 
     /// Takes it off this thread.
@@ -148,23 +156,13 @@ impl Tcp {
     }
 }
 
-/// Asks the kernel itself: the runtime's record of what a socket takes is another piece of memory for each of thousands of
-/// members. It learns that the socket is full, or nobody could wait for it.
-#[inline(always)]
-fn write(socket: &TcpStream, bytes: &[u8]) -> io::Result<usize> {
-    match rustix::net::send(socket, bytes, SendFlags::NOSIGNAL) {
-        Err(Errno::AGAIN) => socket.try_write(bytes),
-        sent => Ok(sent?),
-    }
-}
-
 impl Detached {
     /// Brings it to this thread.
     ///
     /// # Errors
     /// The runtime does not take the socket; it is closed.
     pub(crate) fn attach(self) -> io::Result<Tcp> {
-        Ok(Tcp { socket: TcpStream::from_std(self.socket)?, tls: self.tls })
+        Ok(Tcp { socket: Socket::Kernel(TcpStream::from_std(self.socket)?), tls: self.tls })
     }
 }
 
@@ -179,7 +177,7 @@ struct Tls {
 }
 
 impl Tls {
-    fn write(&mut self, socket: &TcpStream, bytes: &[u8]) -> io::Result<usize> {
+    fn write(&mut self, socket: &Socket, bytes: &[u8]) -> io::Result<usize> {
         let (mut written, mut encrypted) = (0, self.encrypted);
         loop {
             if !self.push(socket)? {
@@ -200,7 +198,7 @@ impl Tls {
     }
 
     /// Gives ciphertext to the kernel; whether it took all.
-    fn push(&mut self, socket: &TcpStream) -> io::Result<bool> {
+    fn push(&mut self, socket: &Socket) -> io::Result<bool> {
         while self.connection.wants_write() {
             match self.connection.write_tls(&mut Kernel(socket)) {
                 Ok(_) => {}
@@ -211,7 +209,7 @@ impl Tls {
         Ok(true)
     }
 
-    fn read(&mut self, socket: &TcpStream, buffer: &mut [u8]) -> io::Result<usize> {
+    fn read(&mut self, socket: &Socket, buffer: &mut [u8]) -> io::Result<usize> {
         loop {
             match self.connection.reader().read(buffer) {
                 Err(error) if error.kind() == io::ErrorKind::WouldBlock => self.decrypted = false,
@@ -228,7 +226,7 @@ impl Tls {
         }
     }
 
-    fn say_goodbye(&mut self, socket: &TcpStream) {
+    fn say_goodbye(&mut self, socket: &Socket) {
         self.connection.send_close_notify();
         // The last words of a connection that is given up; there is nobody to tell that they did not leave.
         let _ = self.push(socket);
@@ -236,23 +234,23 @@ impl Tls {
 }
 
 /// A socket as the TLS library wants it.
-struct Kernel<'a>(&'a TcpStream);
+struct Kernel<'a>(&'a Socket);
 
 impl Read for Kernel<'_> {
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
-        self.0.try_read(buffer)
+        self.0.read(buffer)
     }
 }
 
 impl Write for Kernel<'_> {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
-        write(self.0, bytes)
+        self.0.write(bytes)
     }
 
     fn write_vectored(&mut self, bytes: &[IoSlice<'_>]) -> io::Result<usize> {
         // As `write`: after `allow_unsent` the runtime's record is out of date.
-        match SockRef::from(self.0).send_vectored(bytes) {
-            Err(error) if error.kind() == io::ErrorKind::WouldBlock => self.0.try_write_vectored(bytes),
+        match SockRef::from(self.0.kernel()).send_vectored(bytes) {
+            Err(error) if error.kind() == io::ErrorKind::WouldBlock => self.0.kernel().try_write_vectored(bytes),
             sent => sent,
         }
     }

@@ -1,21 +1,9 @@
-//! More sessions than a process may have sockets, in memory: what an idle one costs, and what its heartbeats cost.
-//!
-//! They are real sessions with a socket in a room each; their clients poll, and what would go over HTTP is handed over. Time is
-//! the test's own, so that minutes pass as fast as the work in them is done. A million:
-//!
-//! `CROWD=1000000 cargo test --release -p node --lib a_crowd -- --nocapture`
-
-use std::time::Duration;
+//! How turns serve a crowd: real sessions with a socket in a room each, whose clients poll without HTTP.
 
 use super::*;
 use crate::{admission, app::gateway_alone, clock, handler::NoHandler, message};
 
-const CROWD: usize = 1_000;
-const ROOM_MEMBERS: usize = 10;
-/// Over so many seconds they come, so that their heartbeats are spread as in life, and for so many they stay.
-const COMING: u32 = 25;
-const STAYING: u32 = 55;
-const SETTINGS: &str = "limits.per_ip = 0\nlimits.per_ip_rate = 0\nlimits.connections = 1000000";
+const SETTINGS: &str = "limits.per_ip = 0\nlimits.per_ip_rate = 0";
 
 struct Crowd {
     gateway: Gateway,
@@ -53,37 +41,10 @@ impl Crowd {
         self.gateway.handle(message::Message::Get { sid: *sid, reply }, self.now);
         answer
     }
-
-    /// Lets a second pass; how many were asked whether they are there, and the time that this took the gateway.
-    fn pass_second(&mut self) -> (usize, Duration) {
-        self.now += Duration::from_secs(1);
-        let begin = clock::now();
-        self.gateway.turn(self.now);
-        let pinged = begin.elapsed();
-        let mut asked = Vec::new();
-        for (number, (_, poll)) in self.clients.iter_mut().enumerate() {
-            if let Some(packets) = answer(poll) {
-                assert_eq!(packets, "2");
-                asked.push(number);
-            }
-        }
-        let begin = clock::now();
-        for number in &asked {
-            let sid = self.clients[*number].0;
-            self.post(&sid, Bytes::from_static(b"3"));
-            self.clients[*number].1 = self.poll(&sid);
-        }
-        self.gateway.turn(self.now);
-        (asked.len(), pinged + begin.elapsed())
-    }
 }
 
 fn answer(poll: &mut oneshot::Receiver<PollReply>) -> Option<Bytes> {
     poll.try_recv().ok().map(|reply| reply.into_word().1)
-}
-
-fn resident() -> u64 {
-    procfs::process::Process::myself().unwrap().statm().unwrap().resident * procfs::page_size()
 }
 
 #[test]
@@ -114,28 +75,4 @@ fn a_publisher_whose_turn_comes_late_does_not_count_deliveries_backwards() {
         }
     }
     assert!(counted.is_sorted() && counted.last() == Some(&399), "{counted:?}");
-}
-
-#[test]
-fn a_crowd_that_says_nothing_stays() {
-    let count = std::env::var("CROWD").map_or(CROWD, |count| count.parse().unwrap());
-    let mut crowd = Crowd::with_capacity(count);
-    let before = resident();
-    let pause = Duration::from_secs(COMING.into()) / u32::try_from(count).unwrap();
-    for number in 0..count {
-        crowd.enter(number / ROOM_MEMBERS);
-        crowd.now += pause;
-    }
-    let bytes = resident().saturating_sub(before);
-    let seconds: Vec<(usize, Duration)> = (0..STAYING).map(|_| crowd.pass_second()).collect();
-    let (heartbeats, work): (Vec<usize>, Vec<Duration>) = seconds.into_iter().unzip();
-    let (heartbeats, work) = (heartbeats.iter().sum::<usize>(), work.iter().sum::<Duration>());
-    assert_eq!(crowd.gateway.sids.len(), count);
-    assert!(heartbeats >= 2 * count, "{heartbeats} heartbeats");
-    println!(
-        "{count} sessions: {} B each, {heartbeats} heartbeats in {STAYING} s took {:.2} s, {:.2} µs each",
-        bytes / count as u64,
-        work.as_secs_f64(),
-        work.as_secs_f64() * 1e6 / heartbeats as f64,
-    );
 }
