@@ -9,7 +9,7 @@ use crate::compare::CompareArgs;
 use crate::find::FindArgs;
 use crate::remote::WorkerArgs;
 use crate::scenario::Load;
-use crate::trial;
+use crate::{exporter, trial};
 
 /// More source addresses than this are a typing error.
 const SOURCES_MAX: u32 = 1024;
@@ -101,6 +101,9 @@ pub(crate) struct RunArgs {
     /// One line a second instead of the live view.
     #[arg(long, help_heading = "Output")]
     pub(crate) plain: bool,
+    /// Tell the last second to Prometheus at this address while the run goes on: 127.0.0.1:9100, or :9100 for everybody.
+    #[arg(long, value_name = "ADDR", value_parser = exporter::parse_address, help_heading = "Output")]
+    pub(crate) prometheus: Option<SocketAddr>,
 }
 
 /// Files to write.

@@ -6,7 +6,7 @@
 //! What is asked: `args`, `scenario`, `habits`, `rooms`, `plan`, `expect` → what it means here: `settings`, `limits`,
 //! `outlook` → who does it: `coordinator` gives orders over `wire` to each `worker`, whose connections are `client`s that find
 //! `marker`s and keep a `tracker` → what came of it: `timeline` (with `watch`, `marks`), `stats`, `step` → how it is told:
-//! `view`, `live`, `report`, `compare`. `find` searches with the same coordinator; `trial` tries promises of its own.
+//! `view`, `live`, `exporter`, `report`, `compare`. `find` searches with the same coordinator; `trial` tries promises of its own.
 
 mod args;
 mod client;
@@ -14,6 +14,7 @@ mod clock;
 mod compare;
 mod coordinator;
 mod expect;
+mod exporter;
 mod find;
 mod habits;
 mod limits;
@@ -38,6 +39,7 @@ mod watch;
 mod wire;
 mod worker;
 
+use std::net::TcpListener;
 use std::path::Path;
 use std::process::ExitCode;
 use std::time::Duration;
@@ -147,13 +149,20 @@ fn plan(args: RunArgs) -> anyhow::Result<u8> {
 
 /// Runs the scenario, or searches with it: how long to try each rate, and how near to come.
 fn run(args: RunArgs, search: Option<(Duration, f64)>) -> anyhow::Result<u8> {
-    let (outputs, plain) = (args.outputs.clone(), args.plain);
+    let (outputs, plain, prometheus) = (args.outputs.clone(), args.plain, args.prometheus);
     let Some(mut settings) = check(args)? else { return Ok(EXIT_USAGE) };
+    let listener = match prometheus.map(TcpListener::bind).transpose() {
+        Ok(listener) => listener,
+        Err(error) => {
+            eprintln!("error: cannot listen where --prometheus says: {error}");
+            return Ok(EXIT_USAGE);
+        }
+    };
     if settings.admins.is_empty() && settings.server_pids.is_empty() && settings.dialect.is_ours() {
         settings.admins = server::discover(&settings.targets);
     }
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().context("runtime")?;
-    let (run, found) = match runtime.block_on(measure(&settings, plain, search)) {
+    let (run, found) = match runtime.block_on(measure(&settings, plain, listener, search)) {
         Ok(outcome) => outcome,
         Err(Failure::Run(error @ RunError::NoConnection(_))) => {
             eprintln!("error: {error}");
@@ -164,7 +173,7 @@ fn run(args: RunArgs, search: Option<(Duration, f64)>) -> anyhow::Result<u8> {
             return Ok(EXIT_USAGE);
         }
         Err(Failure::Run(error @ (RunError::Fleet(_) | RunError::Remote(_)))) => return Err(error.into()),
-        Err(Failure::Signal(error)) => return Err(error).context("signals"),
+        Err(Failure::Runtime(error)) => return Err(error).context("runtime"),
     };
     let verdict = Verdict::of(&run, found.as_ref());
     publish(&settings, &run, found.as_ref(), verdict, &outputs)?;
@@ -173,17 +182,18 @@ fn run(args: RunArgs, search: Option<(Duration, f64)>) -> anyhow::Result<u8> {
 
 enum Failure {
     Run(RunError),
-    Signal(std::io::Error),
+    Runtime(std::io::Error),
 }
 
 /// Runs until done or until SIGINT or SIGTERM ask for the report of what there is.
 async fn measure(
     settings: &Settings,
     plain: bool,
+    prometheus: Option<TcpListener>,
     search: Option<(Duration, f64)>,
 ) -> Result<(Run, Option<Found>), Failure> {
-    let mut int = signal(SignalKind::interrupt()).map_err(Failure::Signal)?;
-    let mut term = signal(SignalKind::terminate()).map_err(Failure::Signal)?;
+    let mut int = signal(SignalKind::interrupt()).map_err(Failure::Runtime)?;
+    let mut term = signal(SignalKind::terminate()).map_err(Failure::Runtime)?;
     let interrupt = CancellationToken::new();
     let tasks = TaskTracker::new();
     let asked = interrupt.clone();
@@ -195,6 +205,9 @@ async fn measure(
         asked.cancel();
     });
     let mut view = View::open(settings, plain);
+    if let Some(listener) = prometheus {
+        tasks.spawn(exporter::serve(listener, view.seconds()).map_err(Failure::Runtime)?);
+    }
     let outcome = match search {
         None => coordinator::run(settings, interrupt, &tasks, &mut view).await.map(|run| (run, None)),
         Some((each, within)) => {

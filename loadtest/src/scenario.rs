@@ -71,6 +71,9 @@ pub(crate) struct Load {
     /// Payloads are bytes and no text: an attachment of each message.
     #[arg(long, num_args = 0..=1, require_equals = true, default_missing_value = "true", value_name = "BOOL")]
     pub(crate) binary: Option<bool>,
+    /// Clients have the msgpack parser, and not that for JSON.
+    #[arg(long, num_args = 0..=1, require_equals = true, default_missing_value = "true", value_name = "BOOL")]
+    pub(crate) msgpack: Option<bool>,
     /// Name of the room [loadtest]; a number follows when there are several.
     #[arg(long)]
     pub(crate) room: Option<String>,
@@ -174,6 +177,7 @@ impl Load {
             outstanding: self.outstanding.or(base.outstanding.filter(|_| !paced)),
             payload: self.payload.or(base.payload),
             binary: self.binary.or(base.binary),
+            msgpack: self.msgpack.or(base.msgpack),
             room: self.room.or(base.room),
             rooms: self.rooms.or(base.rooms),
             zipf: self.zipf.or(base.zipf),

@@ -43,6 +43,7 @@ pub(crate) struct Settings {
     pub(crate) publishers: u16,
     pub(crate) payload: usize,
     pub(crate) binary: bool,
+    pub(crate) msgpack: bool,
     pub(crate) procs: u32,
     /// Workers on other machines; then no process of this one connects.
     #[schemars(with = "Vec<String>")]
@@ -172,6 +173,7 @@ impl RunArgs {
             publishers,
             payload: load.payload.unwrap_or(PAYLOAD),
             binary: load.binary.unwrap_or(false),
+            msgpack: load.msgpack.unwrap_or(false),
             procs,
             workers: self.workers,
             worker_key_file: self.worker_key_file,
@@ -224,6 +226,8 @@ fn check_numbers(load: &Load, rooms: u32, publishers: u16, procs: Option<u32>) -
         "a namespace must begin with / and contain neither comma nor question mark"
     } else if load.dialect == Some(Dialect::Nats) && (load.transport.is_some() || load.auth.is_some()) {
         "a nats server knows no transports, and nobody who says something of himself"
+    } else if load.dialect == Some(Dialect::Nats) && load.msgpack == Some(true) {
+        "a nats server knows no parsers"
     } else {
         return Ok(());
     };

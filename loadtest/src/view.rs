@@ -4,18 +4,19 @@
 
 use std::io::IsTerminal as _;
 
+use tokio::sync::watch;
+
 use crate::live::Live;
 use crate::report::{self, second_line};
 use crate::settings::Settings;
 use crate::step::Step;
-use crate::timeline::Timeline;
+use crate::timeline::{Second, Timeline};
 
 /// Where progress is shown.
-pub(crate) enum View {
-    /// Lines on stderr.
-    Plain,
-    /// The whole terminal.
-    Live(Box<Live>),
+pub(crate) struct View {
+    /// The whole terminal; lines on stderr otherwise.
+    live: Option<Live>,
+    newest: watch::Sender<Second>,
 }
 
 impl View {
@@ -23,48 +24,49 @@ impl View {
     pub(crate) fn open(settings: &Settings, plain: bool) -> View {
         let terminal = std::io::stdout().is_terminal() && std::io::stderr().is_terminal();
         let heading = report::heading(settings);
-        if terminal
-            && !plain
-            && let Ok(live) = Live::open(&heading)
-        {
-            return View::Live(Box::new(live));
+        let live = if terminal && !plain { Live::open(&heading).ok() } else { None };
+        if live.is_none() {
+            eprintln!("{heading}");
         }
-        eprintln!("{heading}");
-        View::Plain
+        View { live, newest: watch::Sender::default() }
+    }
+
+    /// The newest second, for whoever else shows it.
+    pub(crate) fn seconds(&self) -> watch::Receiver<Second> {
+        self.newest.subscribe()
     }
 
     /// Whether [`View::frame`] wants to be called.
     pub(crate) fn is_live(&self) -> bool {
-        matches!(self, View::Live(_))
+        self.live.is_some()
     }
 
     /// Draws; whether somebody wants the run to end.
     pub(crate) fn frame(&mut self, timeline: &Timeline) -> bool {
-        match self {
-            View::Plain => false,
-            View::Live(live) => live.frame(timeline),
-        }
+        self.live.as_mut().is_some_and(|live| live.frame(timeline))
     }
 
     /// Another second is over.
     pub(crate) fn second(&mut self, timeline: &Timeline) {
-        if let (View::Plain, Some(second)) = (self, timeline.seconds.last()) {
+        let Some(second) = timeline.seconds.last() else { return };
+        self.newest.send_replace(second.clone());
+        if !self.is_live() {
             eprintln!("{}", second_line(second));
         }
     }
 
     /// Something happened that is marked in the record.
     pub(crate) fn mark(&mut self, text: &str) {
-        if let View::Plain = self {
+        if !self.is_live() {
             eprintln!("{text}");
         }
     }
 
     /// Something to know that is in no record.
     pub(crate) fn note(&mut self, text: &str) {
-        match self {
-            View::Plain => eprintln!("{text}"),
-            View::Live(live) => live.note(text),
+        match &mut self.live {
+            None => eprintln!("{text}"),
+            Some(live) => live.note(text),
         }
     }
 

@@ -96,6 +96,8 @@ pub(crate) struct Spec {
     pub(crate) payload: usize,
     /// Whether payloads are bytes and no text.
     pub(crate) binary: bool,
+    /// Whether clients have the msgpack parser.
+    pub(crate) msgpack: bool,
     /// How many history items a member asks for when it joins.
     pub(crate) history: u32,
     /// Whether members are listed.

@@ -5,7 +5,8 @@ import { createServer } from "node:http";
 import { once } from "node:events";
 import { after, before, describe, test } from "node:test";
 import { Server } from "socket.io";
-import { connect, gets, join, received } from "./lib/client.mjs";
+import { PARSERS, connect, gets, join, received } from "./lib/client.mjs";
+import { freePorts } from "./lib/cluster.mjs";
 import { loadtest } from "./lib/loadtest.mjs";
 import { onClusters } from "./lib/suite.mjs";
 import { until } from "./lib/wait.mjs";
@@ -112,6 +113,30 @@ onClusters([1], "the load generator's scenarios", (nodes) => {
     assert.equal(last.connections, 205);
     assert.ok(last.up && last.rss_bytes > 1e6 && last.cores !== null, JSON.stringify(last));
   });
+
+  test("clients may have the msgpack parser, over every transport, with bytes, and when they come back", async () => {
+    const witness = await connect(nodes()[0].url);
+    const seen = received(witness, "m");
+    await join(witness, "packed");
+    const load = ["--msgpack", "--room", "packed", "--rooms", "1", "--members", "12", "--transport", "websocket:1,upgrade:1,polling:1"];
+    const { steps: [step] } = await run(nodes(), "broadcast", ...load, "--binary", "--duration", "1s");
+    assert.deepEqual([step.delivered, step.lost, step.foreign], [step.sent * 12, 0, 0]);
+    await gets(seen, step.sent);
+    witness.disconnect();
+    const { steps: [storm] } = await run(nodes(), "storm", ...load, "--rate", "50", "--storm", "100%@1s", "--reconnect", "at-once", "--duration", "3s");
+    assert.deepEqual([storm.struck, storm.recovered, storm.lost, storm.duplicated], [12, 12, 0, 0]);
+  });
+
+  test("Prometheus is told what the run sees while it goes on", async () => {
+    const [{ admin: port }] = await freePorts(1);
+    const running = run(nodes(), "broadcast", "--members", "25", "--duration", "3s", "--prometheus", `127.0.0.1:${port}`);
+    let told;
+    await until(async () => {
+      told = await fetch(`http://127.0.0.1:${port}/metrics`).then((answer) => answer.text(), () => "");
+      return told.includes("\nloadtest_members 25.0\n") && /^loadtest_deliver_p99_seconds 0\.\d+$/m.test(told);
+    }, 20_000, () => `25 members and their latency in ${told}`);
+    await running;
+  });
 });
 
 onClusters([3], "the load generator's view of servers", (nodes) => {
@@ -129,11 +154,11 @@ onClusters([3], "the load generator's view of servers", (nodes) => {
   });
 });
 
-describe("other servers", () => {
+for (const [parser, options] of Object.entries(PARSERS)) describe(`other servers, with ${parser}`, () => {
   let http, url;
   before(async () => {
     http = createServer();
-    new Server(http).on("connection", (socket) => {
+    new Server(http, options).on("connection", (socket) => {
       socket.on("join", (room, done) => {
         socket.join(room);
         done();
@@ -147,7 +172,7 @@ describe("other servers", () => {
   after(() => http.closeAllConnections() ?? http.close());
 
   test("the npm server of Socket.IO is driven and judged like ours, over every transport", async () => {
-    const mix = ["--transport", "websocket:1,upgrade:1,polling:1", "--dialect", "emit:join,publish"];
+    const mix = ["--transport", "websocket:1,upgrade:1,polling:1", "--dialect", "emit:join,publish", `--msgpack=${parser === "msgpack"}`];
     const load = ["--members", "30", "--rooms", "3", "--rate", "30", "--duration", "2s", "--server-pid", String(process.pid)];
     const { steps: [step], timeline } = await loadtest("run rooms", [url], [...mix, ...load]);
     assert.deepEqual([step.present, step.stayed, step.lost, step.duplicated], [30, 30, 0, 0]);

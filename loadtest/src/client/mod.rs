@@ -7,6 +7,7 @@
 //! - After an error the client is over; the worker closes its sockets.
 
 mod dialect;
+mod msgpack;
 mod nats;
 mod polling;
 mod session;
@@ -209,31 +210,23 @@ impl Client {
         }
     }
 
-    /// Sends one packet, the concatenation of `parts`.
-    pub(crate) fn send(&mut self, parts: &[&[u8]]) {
-        match &mut self.wire {
-            Wire::WebSocket(websocket) => websocket.send(parts),
-            Wire::Polling(polling) => polling.send(parts),
-            Wire::Upgrading(upgrading) => upgrading.send(parts),
-            Wire::Nats(nats) => nats.send(parts),
-        }
-    }
-
-    /// Sends the attachment of the packet before.
+    /// Sends one packet, the concatenation of `parts`, and its attachment.
     ///
     /// # Errors
-    /// This client polls; only publishers send attachments, and they do not.
-    pub(crate) fn send_attachment(&mut self, bytes: &[u8]) -> Result<(), ClientError> {
-        let Wire::WebSocket(websocket) = &mut self.wire else { return Err(ClientError::Packet) };
-        websocket.send_attachment(bytes);
-        Ok(())
+    /// It is no packet; nothing was sent.
+    pub(crate) fn send(&mut self, parts: &[&[u8]], attachment: Option<&[u8]>) -> Result<(), ClientError> {
+        let Client { session, wire } = self;
+        match wire {
+            Wire::WebSocket(websocket) => session.send(websocket.outbox(), parts, attachment),
+            Wire::Polling(polling) => session.send(polling.outbox(), parts, attachment).map(|()| polling.tell()),
+            Wire::Upgrading(both) => session.send(both.outbox(), parts, attachment).map(|()| both.tell()),
+            Wire::Nats(nats) => session.send(nats.outbox(), parts, attachment),
+        }
     }
 
     /// Asks for the room again, if the answer to the first request is still missing. Says whether it did.
     pub(crate) fn join_again(&mut self) -> bool {
-        let Some(join) = self.session.join_again() else { return false };
-        self.send(&[&join]);
-        true
+        self.session.join_again().is_some_and(|join| self.send(&[&join], None).is_ok())
     }
 
     /// The channels that this client may have something to say on.

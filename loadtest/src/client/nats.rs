@@ -38,8 +38,9 @@ impl Nats {
         &mut self.out
     }
 
-    pub(super) fn send(&mut self, parts: &[&[u8]]) {
-        put_line(&mut self.out, parts);
+    /// Bytes and text are the same to it.
+    pub(super) fn outbox(&mut self) -> Outbox<'_> {
+        Outbox { out: &mut self.out, put: put_line, put_binary: |out, bytes| put_line(out, &[bytes]) }
     }
 
     pub(super) fn handle_bytes(
@@ -93,14 +94,14 @@ impl Nats {
             (b"PONG", Stage::Greeting) => (Stage::Welcome, b"40"),
             (b"PONG", Stage::Welcome) => (Stage::Welcome, b"430[]"),
             (b"PING", _) => {
-                self.send(&[b"PONG"]);
+                put_line(&mut self.out, &[b"PONG"]);
                 return Ok(());
             }
             (b"-ERR", _) => return Err(ClientError::Refused(String::from_utf8_lossy(line).into_owned())),
             _ => return Err(ClientError::Packet),
         };
         self.stage = stage;
-        session.handle_packet(packet, Outbox { out: &mut self.out, put: put_line }, on_event)
+        session.handle_packet(packet, self.outbox(), on_event)
     }
 }
 

@@ -12,7 +12,7 @@ use super::session::{Outbox, Session};
 use super::{Channel, ClientError, Event, HTTP_HEAD_MAX, PATH};
 
 /// Stands between the packets of one body.
-pub(super) const SEPARATOR: u8 = 0x1E;
+const SEPARATOR: u8 = 0x1E;
 /// A body longer than this is refused.
 const BODY_MAX: usize = 16 << 20;
 
@@ -68,9 +68,9 @@ impl Polling {
         }
     }
 
-    pub(super) fn send(&mut self, parts: &[&[u8]]) {
-        put_packet(&mut self.pending, parts);
-        self.tell();
+    /// The next body; what is put there leaves with [`Polling::tell`].
+    pub(super) fn outbox(&mut self) -> Outbox<'_> {
+        Outbox { out: &mut self.pending, put: put_packet, put_binary }
     }
 
     pub(super) fn handle_end(&mut self, channel: Channel) -> Result<(), ClientError> {
@@ -118,15 +118,14 @@ impl Polling {
                     let open: Open = serde_json::from_slice(open).map_err(|_| ClientError::Packet)?;
                     self.sid = Some(open.sid);
                 }
-                [b'b', attachment @ ..] => {
-                    let payload = STANDARD.decode(attachment).map_err(|_| ClientError::Packet)?;
-                    on_event(Event::Message(&payload));
+                [b'b', binary @ ..] => {
+                    let bytes = STANDARD.decode(binary).map_err(|_| ClientError::Packet)?;
+                    session.handle_binary(&bytes, self.outbox(), on_event)?;
                     continue;
                 }
                 _ => {}
             }
-            let outbox = Outbox { out: &mut self.pending, put: put_packet };
-            session.handle_packet(packet, outbox, on_event)?;
+            session.handle_packet(packet, self.outbox(), on_event)?;
         }
         Ok(())
     }
@@ -146,9 +145,16 @@ impl Polling {
         self.paused && !self.asking && !self.posting
     }
 
-    /// The packets that were kept.
-    pub(super) fn take_pending(&mut self) -> Vec<u8> {
-        std::mem::take(&mut self.pending)
+    /// Gives the packets that were kept to another transport.
+    pub(super) fn hand_over(&mut self, outbox: Outbox<'_>) {
+        let Outbox { out, put, put_binary } = outbox;
+        for packet in std::mem::take(&mut self.pending).split(|byte| *byte == SEPARATOR) {
+            match packet {
+                [] => {}
+                [b'b', binary @ ..] => put_binary(out, &STANDARD.decode(binary).unwrap_or_default()),
+                text => put(out, &[text]),
+            }
+        }
     }
 
     /// Writes the next GET, unless it is paused.
@@ -161,7 +167,7 @@ impl Polling {
     }
 
     /// Writes a POST with everything pending, unless one is under way.
-    fn tell(&mut self) {
+    pub(super) fn tell(&mut self) {
         let Polling { host, sid: Some(sid), post, posting: false, paused: false, pending, .. } = self else { return };
         if pending.is_empty() {
             return;
@@ -214,6 +220,10 @@ fn put_packet(out: &mut Vec<u8>, parts: &[&[u8]]) {
         out.push(SEPARATOR);
     }
     parts.iter().for_each(|part| out.extend_from_slice(part));
+}
+
+fn put_binary(out: &mut Vec<u8>, bytes: &[u8]) {
+    put_packet(out, &[b"b", STANDARD.encode(bytes).as_bytes()]);
 }
 
 fn content_length(head: &str) -> Option<usize> {

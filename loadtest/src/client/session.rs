@@ -6,7 +6,7 @@ use std::rc::Rc;
 
 use serde::Deserialize;
 
-use super::{ClientError, Event};
+use super::{ClientError, Event, msgpack};
 use crate::client::dialect::{Dialect, Wish};
 
 /// The ack id of a join. A member publishes nothing, so no publish can have the same.
@@ -17,6 +17,7 @@ const JOIN_ID: u64 = 0;
 pub(crate) struct Script {
     host: String,
     dialect: Dialect,
+    msgpack: bool,
     connect: Vec<u8>,
     join: Option<Rc<[u8]>>,
 }
@@ -33,6 +34,7 @@ impl Script {
         Script {
             host: host.to_owned(),
             dialect: dialect.clone(),
+            msgpack: false,
             connect: dialect.connect_packet(namespace),
             join: None,
         }
@@ -42,6 +44,11 @@ impl Script {
     pub(crate) fn with_auth(mut self, auth: &str) -> Script {
         self.connect.extend_from_slice(auth.as_bytes());
         self
+    }
+
+    /// The same with the msgpack parser, or without.
+    pub(crate) fn with_msgpack(self, msgpack: bool) -> Script {
+        Script { msgpack, ..self }
     }
 
     /// Whether it is for no Socket.IO server.
@@ -109,16 +116,11 @@ enum Stage {
     Ready,
 }
 
-/// How to append one packet to a transport's output.
+/// A transport's output, and how to append one packet of text, or bytes, to it.
 pub(super) struct Outbox<'a> {
     pub(super) out: &'a mut Vec<u8>,
     pub(super) put: fn(&mut Vec<u8>, &[&[u8]]),
-}
-
-impl Outbox<'_> {
-    fn send(&mut self, parts: &[&[u8]]) {
-        (self.put)(self.out, parts);
-    }
+    pub(super) put_binary: fn(&mut Vec<u8>, &[u8]),
 }
 
 impl Session {
@@ -141,6 +143,47 @@ impl Session {
         self.script.join.clone().filter(|_| self.stage == Stage::Joining)
     }
 
+    /// Appends a Socket.IO packet, the concatenation of `parts`, and its attachment, as the client's parser writes them.
+    ///
+    /// # Errors
+    /// It is no packet; nothing was appended.
+    pub(super) fn send(
+        &self,
+        outbox: Outbox<'_>,
+        parts: &[&[u8]],
+        attachment: Option<&[u8]>,
+    ) -> Result<(), ClientError> {
+        let Outbox { out, put, put_binary } = outbox;
+        if self.script.msgpack {
+            put_binary(out, &msgpack::pack(parts, attachment)?);
+            return Ok(());
+        }
+        put(out, parts);
+        attachment.into_iter().for_each(|bytes| put_binary(out, bytes));
+        Ok(())
+    }
+
+    /// Takes a binary message: a packet in msgpack, or else an attachment, and all that is attached to anything here are payloads.
+    ///
+    /// # Errors
+    /// As [`Session::handle_packet`].
+    pub(super) fn handle_binary(
+        &mut self,
+        bytes: &[u8],
+        outbox: Outbox<'_>,
+        on_event: &mut impl FnMut(Event<'_>),
+    ) -> Result<(), ClientError> {
+        // Who may come back has to read how far it has got.
+        if !self.script.msgpack || (self.ticket.is_none() && msgpack::is_event(bytes)) {
+            on_event(Event::Message(bytes));
+            return Ok(());
+        }
+        let (packet, attachments) = msgpack::unpack(bytes)?;
+        self.handle_packet(&packet, outbox, on_event)?;
+        attachments.iter().for_each(|payload| on_event(Event::Message(payload)));
+        Ok(())
+    }
+
     /// Takes one packet, answers into `outbox` and reports what it means.
     ///
     /// # Errors
@@ -148,7 +191,7 @@ impl Session {
     pub(super) fn handle_packet(
         &mut self,
         packet: &[u8],
-        mut outbox: Outbox<'_>,
+        outbox: Outbox<'_>,
         on_event: &mut impl FnMut(Event<'_>),
     ) -> Result<(), ClientError> {
         match packet {
@@ -159,13 +202,13 @@ impl Session {
                 on_event(Event::Message(packet));
             }
             [b'4', b'3', answer @ ..] => self.handle_answer(answer, on_event)?,
-            [b'2', rest @ ..] => outbox.send(&[b"3", rest]),
+            [b'2', rest @ ..] => (outbox.put)(outbox.out, &[b"3", rest]),
             b"3probe" => self.probed = true,
             [b'0', ..] if self.stage == Stage::Opening => {
                 self.stage = Stage::Connecting;
                 match &self.ticket {
-                    Some(ticket) => outbox.send(&[&ticket.shown_with(&self.script.connect)]),
-                    None => outbox.send(&[&self.script.connect]),
+                    Some(ticket) => self.send(outbox, &[&ticket.shown_with(&self.script.connect)], None)?,
+                    None => self.send(outbox, &[&self.script.connect], None)?,
                 }
             }
             [b'4', b'0', ..] if self.stage == Stage::Connecting => {
@@ -173,7 +216,7 @@ impl Session {
                 on_event(Event::Connected { recovered });
                 self.stage = match &self.script.join {
                     Some(join) if !recovered => {
-                        outbox.send(&[join]);
+                        self.send(outbox, &[join], None)?;
                         Stage::Joining
                     }
                     Some(_) | None => Stage::Ready,

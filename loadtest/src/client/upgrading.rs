@@ -3,8 +3,8 @@
 //! The WebSocket is opened as soon as the session is, and probed; then no further poll is made, and once the last one has
 //! been answered the WebSocket takes over. Nothing is sent or received twice: each packet leaves on one of the two.
 
-use super::polling::{Polling, SEPARATOR};
-use super::session::Session;
+use super::polling::Polling;
+use super::session::{Outbox, Session};
 use super::websocket::WebSocket;
 use super::{Channel, ClientError, Event};
 
@@ -57,11 +57,16 @@ impl Upgrading {
         }
     }
 
-    pub(super) fn send(&mut self, parts: &[&[u8]]) {
+    pub(super) fn outbox(&mut self) -> Outbox<'_> {
         match &mut self.websocket {
-            Some(websocket) if self.stage == Stage::Done => websocket.send(parts),
-            Some(_) | None => self.polling.send(parts),
+            Some(websocket) if self.stage == Stage::Done => websocket.outbox(),
+            Some(_) | None => self.polling.outbox(),
         }
+    }
+
+    /// As [`Polling::tell`].
+    pub(super) fn tell(&mut self) {
+        self.polling.tell();
     }
 
     pub(super) fn handle_end(&mut self, channel: Channel) -> Result<(), ClientError> {
@@ -95,7 +100,7 @@ impl Upgrading {
         }
         let Some(websocket) = &mut self.websocket else { return };
         if self.stage == Stage::Polling && websocket.is_open() {
-            websocket.send(&[b"2probe"]);
+            websocket.send(b"2probe");
             self.stage = Stage::Probing;
         }
         if self.stage == Stage::Probing && probed {
@@ -103,11 +108,8 @@ impl Upgrading {
             self.stage = Stage::Pausing;
         }
         if self.stage == Stage::Pausing && self.polling.is_quiet() {
-            websocket.send(&[b"5"]);
-            let kept = self.polling.take_pending();
-            kept.split(|byte| *byte == SEPARATOR).filter(|packet| !packet.is_empty()).for_each(|packet| {
-                websocket.send(&[packet]);
-            });
+            websocket.send(b"5");
+            self.polling.hand_over(websocket.outbox());
             self.stage = Stage::Done;
         }
     }

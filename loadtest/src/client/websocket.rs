@@ -48,12 +48,13 @@ impl WebSocket {
         &mut self.out
     }
 
-    pub(super) fn send(&mut self, parts: &[&[u8]]) {
-        put_text(&mut self.out, parts);
+    /// Sends a packet as it is.
+    pub(super) fn send(&mut self, packet: &[u8]) {
+        put_text(&mut self.out, &[packet]);
     }
 
-    pub(super) fn send_attachment(&mut self, bytes: &[u8]) {
-        put_masked(&mut self.out, Opcode::Binary, &[bytes], MASK);
+    pub(super) fn outbox(&mut self) -> Outbox<'_> {
+        Outbox { out: &mut self.out, put: put_text, put_binary }
     }
 
     pub(super) fn handle_bytes(
@@ -86,14 +87,10 @@ impl WebSocket {
             let payload = &bytes[used..][payload];
             used += length;
             match opcode {
-                Opcode::Text => {
-                    let outbox = Outbox { out: &mut self.out, put: put_text };
-                    session.handle_packet(payload, outbox, on_event)?;
-                }
+                Opcode::Text => session.handle_packet(payload, self.outbox(), on_event)?,
                 Opcode::Ping => put_masked(&mut self.out, Opcode::Pong, &[payload], MASK),
                 Opcode::Close => return Err(ClientError::Closed),
-                // All that is attached to anything here are payloads.
-                Opcode::Binary => on_event(Event::Message(payload)),
+                Opcode::Binary => session.handle_binary(payload, self.outbox(), on_event)?,
                 Opcode::Pong => {}
             }
         }
@@ -103,6 +100,10 @@ impl WebSocket {
 
 fn put_text(out: &mut Vec<u8>, parts: &[&[u8]]) {
     put_masked_text(out, parts, MASK);
+}
+
+fn put_binary(out: &mut Vec<u8>, bytes: &[u8]) {
+    put_masked(out, Opcode::Binary, &[bytes], MASK);
 }
 
 /// The length of the answer to the upgrade, once it is whole.

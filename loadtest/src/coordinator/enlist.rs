@@ -43,6 +43,7 @@ pub(super) fn spec(settings: &Settings, worker: u32) -> Spec {
         publishers: settings.publishers,
         payload: settings.payload,
         binary: settings.binary,
+        msgpack: settings.msgpack,
         history: settings.history,
         presence: settings.presence,
         slow: settings.slow,

@@ -56,7 +56,8 @@ fn habits(settings: &Settings) -> String {
     let churn = settings.churn_s.map(|stay| format!("  each stays {stay} s on average"));
     let storm = settings.storm.map(|storm| format!("  storm {storm}"));
     let presence = settings.presence.then(|| "  presence".to_owned());
-    [presence, slow, churn, storm].into_iter().flatten().collect()
+    let msgpack = settings.msgpack.then(|| "  msgpack".to_owned());
+    [msgpack, presence, slow, churn, storm].into_iter().flatten().collect()
 }
 
 /// One line about a second, while the run goes on.

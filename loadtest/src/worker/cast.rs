@@ -16,8 +16,9 @@ impl Worker {
             let seat = Seat { room, target, slow: false };
             // What is measured is how messages reach members, so publishers take the plainest way.
             let route = self.route(seat, Transport::WebSocket);
-            let Spec { dialect, namespace, auth, .. } = &self.spec;
-            let script = Script::publisher(&route.target.to_string(), dialect, namespace).with_auth(auth);
+            let Spec { dialect, namespace, auth, msgpack, .. } = &self.spec;
+            let script =
+                Script::publisher(&route.target.to_string(), dialect, namespace).with_auth(auth).with_msgpack(*msgpack);
             let (room, bytes) = (self.spec.room_name(seat.room), self.spec.payload.max(marker::LEN));
             self.templates.push(dialect.publish_template(namespace, &room, bytes, self.spec.binary));
             self.peers.push(Peer::new(seat, route, Rc::new(script)));
@@ -34,11 +35,11 @@ impl Worker {
             slow: self.spec.slow.is_some_and(|slow| slow.includes(index)),
         };
         let route = self.route(seat, self.spec.transport.of(index));
-        let Spec { dialect, namespace, auth, history, presence, .. } = &self.spec;
+        let Spec { dialect, namespace, auth, history, presence, msgpack, .. } = &self.spec;
         let script = self.member_scripts.entry((seat.target, seat.room)).or_insert_with(|| {
             let (host, room) = (route.target.to_string(), self.spec.room_name(seat.room));
             let wish = Wish { room: &room, history: *history, presence: *presence };
-            Rc::new(Script::member(&host, dialect, namespace, &wish).with_auth(auth))
+            Rc::new(Script::member(&host, dialect, namespace, &wish).with_auth(auth).with_msgpack(*msgpack))
         });
         if seat.slow {
             self.slow.push(self.peers.len());

@@ -270,6 +270,7 @@ mod tests {
             publishers: 1,
             payload: 64,
             binary: false,
+            msgpack: false,
             history: 0,
             presence: false,
             slow: None,

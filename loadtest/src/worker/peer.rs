@@ -187,10 +187,7 @@ impl Peer {
         attachment: Option<&[u8]>,
     ) -> Result<(), ClientError> {
         let Some(client) = &mut self.client else { return Err(ClientError::Closed) };
-        client.send(parts);
-        if let Some(attachment) = attachment {
-            client.send_attachment(attachment)?;
-        }
+        client.send(parts, attachment)?;
         self.flush(epoll)
     }
 

@@ -1,0 +1,65 @@
+//! Packets of a client with `socket.io-msgpack-parser`, to and from the text in which its session thinks.
+//!
+//! Invariant: deliveries are not taken apart: their marker is found in any bytes, and the generator must be faster than the server.
+
+use bytes::Bytes;
+use bytestring::ByteString;
+use protocol::engine::Message;
+use protocol::socketio::{Decoder, DecoderLimits, Encoded, Packet, Parser};
+
+use super::ClientError;
+
+/// The server is what is measured, not what is doubted.
+const LIMITS: DecoderLimits =
+    DecoderLimits { attachments: usize::MAX, bytes: usize::MAX, name_bytes: usize::MAX, json_depth: 128 };
+
+/// Whether this begins as an event does, with the type as the first field of a small map. Of others [`unpack`] tells.
+pub(super) fn is_event(packed: &[u8]) -> bool {
+    matches!(packed, [0x80..=0x8f, 0xa4, b't', b'y', b'p', b'e', 2, ..])
+}
+
+/// The binary message for a Socket.IO packet, the concatenation of `parts` from its type digit on, and its attachment.
+pub(super) fn pack(parts: &[&[u8]], attachment: Option<&[u8]>) -> Result<Bytes, ClientError> {
+    let text = ByteString::try_from(Bytes::from(parts.concat()).slice(1..)).map_err(|_| ClientError::Packet)?;
+    let attachment = attachment.map(|bytes| Message::Binary(Bytes::copy_from_slice(bytes)));
+    match decode(Parser::Json, [Message::Text(text)].into_iter().chain(attachment))?.encode_as(Parser::MsgPack).head {
+        Message::Binary(packed) => Ok(packed),
+        Message::Text(_) => Err(ClientError::Packet),
+    }
+}
+
+/// The packet of a binary message as a client of JSON gets it: text from its type digit on, and attachments.
+pub(super) fn unpack(packed: &[u8]) -> Result<(Vec<u8>, Vec<Bytes>), ClientError> {
+    match decode(Parser::MsgPack, [Message::Binary(Bytes::copy_from_slice(packed))])?.encode() {
+        Encoded { head: Message::Text(text), attachments } => Ok(([&b"4"[..], text.as_bytes()].concat(), attachments)),
+        Encoded { head: Message::Binary(_), .. } => Err(ClientError::Packet),
+    }
+}
+
+fn decode(parser: Parser, messages: impl IntoIterator<Item = Message>) -> Result<Packet, ClientError> {
+    let mut decoder = Decoder::for_parser(parser, LIMITS);
+    let last = messages.into_iter().try_fold(None, |_, message| decoder.decode(message));
+    last.ok().flatten().ok_or(ClientError::Packet)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_packet_comes_back_as_it_was_and_only_an_event_is_taken_for_one() {
+        let binary = r#"451-7["m",{"_placeholder":true,"num":0}]"#;
+        for (text, attachment, event) in [
+            ("40/chat,", None, false),
+            (r#"44{"message":"no"}"#, None, false),
+            (r#"430[{"ok":true}]"#, None, false),
+            (r#"42["m","a"]"#, None, true),
+            (binary, Some(&b"\0\xff"[..]), true),
+        ] {
+            let packed = pack(&[text.as_bytes()], attachment).unwrap();
+            let attachments = attachment.into_iter().map(Bytes::from_static).collect();
+            assert_eq!((unpack(&packed).unwrap(), is_event(&packed)), ((text.into(), attachments), event));
+        }
+        assert!(pack(&[binary.as_bytes()], None).is_err() && unpack(b"\x01").is_err());
+    }
+}
