@@ -25,14 +25,10 @@ pub(crate) struct Options {
 
 /// Builds the release binary and runs the script; true when nothing was lost, repeated or refused.
 pub(crate) fn command(options: &Options) -> Result<bool> {
-    install::npm()?;
     install::balancers()?;
-    run::build_release()?;
-    let mut script = run::command("node");
-    script.arg(install::e2e().join("any_node.mjs"));
+    let mut script = install::release_script("any_node.mjs")?;
     for (name, value) in [("clients", options.clients), ("seconds", options.seconds), ("every", options.every)] {
         script.arg(format!("--{name}={value}"));
     }
-    script.env("STARLING_BIN", run::target().join("release/starling"));
     Ok(run::tee(&mut script)?.success)
 }

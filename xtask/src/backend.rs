@@ -27,14 +27,10 @@ pub(crate) struct Options {
 
 /// Builds the release binary and runs the script; true when everything was in time and within its bounds.
 pub(crate) fn command(options: &Options) -> Result<bool> {
-    install::npm()?;
-    run::build_release()?;
-    let mut script = run::command("node");
-    script.arg(install::e2e().join("backend.mjs"));
+    let mut script = install::release_script("backend.mjs")?;
     for (name, value) in [("seconds", options.seconds), ("wanted", options.wanted), ("stall", options.stall)] {
         script.arg(format!("--{name}={value}"));
     }
     script.args(options.only.iter().map(|part| format!("--only={part}")));
-    script.env("STARLING_BIN", run::target().join("release/starling"));
     Ok(run::tee(&mut script)?.success)
 }

@@ -6,7 +6,7 @@
 use crate::run;
 use anyhow::{Context, Result, bail};
 use std::path::{Path, PathBuf};
-use std::process::Stdio;
+use std::process::{Command, Stdio};
 
 /// The test runner's version on a machine that has none.
 const NEXTEST: &str = "0.9.143";
@@ -19,6 +19,7 @@ const NODE_MAJOR_MIN: u32 = 20;
 pub(crate) fn everything() -> Result<()> {
     // The cheap ones first: building the test runner takes minutes.
     let outcomes = [
+        make(),
         npm(),
         openssl(),
         valgrind(),
@@ -86,6 +87,11 @@ pub(crate) fn openssl() -> Result<()> {
 pub(crate) fn balancers() -> Result<()> {
     let missing: Vec<&str> = ["nginx", "haproxy"].into_iter().filter(|name| daemon(name).is_none()).collect();
     if missing.is_empty() { Ok(()) } else { apt(&missing) }
+}
+
+/// `make`, which builds the allocator.
+fn make() -> Result<()> {
+    if run::which(&["make"]).is_some() { Ok(()) } else { apt(&["make"]) }
 }
 
 /// Valgrind, which counts instructions.
@@ -194,6 +200,16 @@ pub(crate) fn kubectl() -> Result<PathBuf> {
 /// A program on the search path, or where Debian keeps what is meant for root.
 fn daemon(name: &str) -> Option<PathBuf> {
     run::which(&[name]).or_else(|| Some(Path::new("/usr/sbin").join(name)).filter(|file| file.is_file()))
+}
+
+/// The command that runs a script of the tests with real clients on release programs, which are built for it.
+pub(crate) fn release_script(name: &str) -> Result<Command> {
+    npm()?;
+    run::build_release()?;
+    let (mut script, release) = (run::command("node"), run::target().join("release"));
+    script.arg(e2e().join(name));
+    script.env("STARLING_BIN", release.join("starling")).env("LOADTEST_BIN", release.join("loadtest"));
+    Ok(script)
 }
 
 /// The folder of the tests with real clients.

@@ -63,6 +63,8 @@ enum Command {
     Micro,
     /// Three real processes, members and publishers on all of them: order, loss, repeats, a late join, an idle node.
     ClusterSoak(soak::Options),
+    /// One room floods three real processes, also over a slow line: nothing is lost, and quiet rooms are served in time.
+    HotRoom,
     /// No sticky sessions: clients of every kind behind balancers that send their requests anywhere; nothing may be lost.
     AnyNode(any_node::Options),
     /// Publishes over the HTTP API at rising rates, and a backend that stalls for half a minute: what is in time, what waits.
@@ -106,6 +108,7 @@ fn main() -> ExitCode {
         Command::Instructions(options) => instructions::command(&options),
         Command::Micro => instructions::time(),
         Command::ClusterSoak(options) => soak::command(&options),
+        Command::HotRoom => soak::hot_room(),
         Command::AnyNode(options) => any_node::command(&options),
         Command::Backend(options) => backend::command(&options),
         Command::Chaos(options) => chaos::command(&options),

@@ -1,7 +1,8 @@
-//! `cargo xtask cluster-soak`: the cluster's promises under a steady load, seen from outside.
+//! `cargo xtask cluster-soak` and `hot-room`: the cluster's promises under load, seen from outside.
 //!
 //! The script `xtask/e2e/soak.mjs` starts three real processes, drives them with `loadtest`, joins late with the official
-//! client on a node that does not own the room, and watches a node that has no part in it. This file builds and starts it.
+//! client on a node that does not own the room, and watches a node that has no part in it; `hot_room.mjs` floods one room
+//! beside quiet ones. This file builds and starts them.
 //!
 //! Invariant: release binaries, because a debug build's latency says nothing.
 
@@ -25,14 +26,15 @@ pub(crate) struct Options {
 
 /// Builds the release binaries and runs the script; true when every promise held.
 pub(crate) fn command(options: &Options) -> Result<bool> {
-    install::npm()?;
-    run::build_release()?;
-    let release = run::target().join("release");
-    let mut script = run::command("node");
-    script.arg(install::e2e().join("soak.mjs"));
+    let mut script = install::release_script("soak.mjs")?;
     for (name, value) in [("seconds", options.seconds), ("rate", options.rate), ("members", options.members)] {
         script.arg(format!("--{name}={value}"));
     }
-    script.env("STARLING_BIN", release.join("starling")).env("LOADTEST_BIN", release.join("loadtest"));
     Ok(run::tee(&mut script)?.success)
+}
+
+/// The same for one room that says all it can.
+pub(crate) fn hot_room() -> Result<bool> {
+    println!("{}, commit {}", run::machine()?, run::commit()?);
+    Ok(run::tee(&mut install::release_script("hot_room.mjs")?)?.success)
 }

@@ -7,7 +7,6 @@
 use crate::{install, run};
 use anyhow::Result;
 use clap::Args;
-use std::process::Command;
 
 /// How often to kill.
 #[derive(Args)]
@@ -31,22 +30,14 @@ pub(crate) struct Damage {
 
 /// Kill -9 in a burst of publishes; true when every round held.
 pub(crate) fn kill(options: &Kill) -> Result<bool> {
-    let mut script = script("kill_store.mjs")?;
+    let mut script = install::release_script("kill_store.mjs")?;
     script.arg(format!("--rounds={}", options.rounds)).arg(format!("--sync-ms={}", options.sync_ms));
     Ok(run::tee(&mut script)?.success)
 }
 
 /// Every damage in the table; true when every case held.
 pub(crate) fn damage(options: &Damage) -> Result<bool> {
-    let mut script = script("damage_store.mjs")?;
+    let mut script = install::release_script("damage_store.mjs")?;
     script.arg(format!("--only={}", options.only));
     Ok(run::tee(&mut script)?.success)
-}
-
-fn script(name: &str) -> Result<Command> {
-    install::npm()?;
-    run::build_release()?;
-    let mut script = run::command("node");
-    script.arg(install::e2e().join(name)).env("STARLING_BIN", run::target().join("release/starling"));
-    Ok(script)
 }

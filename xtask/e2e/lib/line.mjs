@@ -1,12 +1,15 @@
-// A bad line in front of a node: a UDP proxy that cuts, loses, repeats, delays and reorders, as it is told, by a seed.
+// A bad line in front of a node: a UDP proxy that cuts, loses, repeats, delays, slows and reorders, as it is told, by a seed.
 
 import { createSocket } from "node:dgram";
 import { once } from "node:events";
 
-/** What a line does; this is a good one. Chances are between 0 and 1, times in milliseconds. With `only`, to that peer's port. */
-const GOOD = { cut: false, lost: 0, repeated: 0, overtaken: 0, delay: 0, jitter: 0, only: undefined };
+/** What a line does; this is a good one. Chances are between 0 and 1, times in milliseconds, `rate` in bytes a second
+ * each way. With `only`, to that peer's port. */
+const GOOD = { cut: false, lost: 0, repeated: 0, overtaken: 0, delay: 0, jitter: 0, rate: Infinity, only: undefined };
 /** How late a datagram is that others overtake. */
 const LATE_MS = 15;
+/** How far a slow line may be ahead of its rate before it loses what comes. */
+const BURST_MS = 30;
 
 export class Line {
   /** A good line to `target`, a UDP port of this machine. */
@@ -20,7 +23,7 @@ export class Line {
   }
 
   constructor(target, seed) {
-    Object.assign(this, { target, random: seed >>> 0, backs: new Map(), counts: { passed: 0, lost: 0, spoiled: 0 } });
+    Object.assign(this, { target, random: seed >>> 0, backs: new Map(), freeAt: new Map(), counts: { passed: 0, lost: 0, spoiled: 0 } });
     this.set({});
   }
 
@@ -41,8 +44,11 @@ export class Line {
   }
 
   pass(datagram, socket, port, peer) {
-    const { cut, lost, repeated, overtaken, delay, jitter } = [undefined, peer].includes(this.faults.only) ? this.faults : GOOD;
-    if (cut || this.happens(lost)) return (this.counts.lost += 1);
+    const { cut, lost, repeated, overtaken, delay, jitter, rate } = [undefined, peer].includes(this.faults.only) ? this.faults : GOOD;
+    const [now, way] = [performance.now(), `${peer} ${port}`];
+    const ahead = Math.max(0, (this.freeAt.get(way) ?? 0) - now);
+    if (cut || this.happens(lost) || ahead > BURST_MS) return (this.counts.lost += 1);
+    this.freeAt.set(way, now + ahead + (1_000 * datagram.length) / rate);
     const [again, late] = [this.happens(repeated), this.happens(overtaken)];
     this.counts.passed += 1;
     if (again || late) this.counts.spoiled += 1;
