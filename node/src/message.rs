@@ -56,7 +56,7 @@ pub(crate) enum Message {
     /// A socket of another shard joins and shows itself.
     JoinPresent { room: RoomKey, want: Want, member: Member, ask: Ask },
     /// A socket of another shard does not show itself any more.
-    Depart { room: RoomKey, id: ByteString },
+    Depart { room: RoomKey, id: ByteString, shard: u8 },
     /// A socket of another shard asks who is present.
     Presence { room: RoomKey, ask: Ask },
     /// Who comes and goes, for this shard's members that show themselves.

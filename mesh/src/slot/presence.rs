@@ -167,17 +167,19 @@ impl Presence {
         self.advance(room);
     }
 
-    /// A member of this node is not present any more, or never will be.
-    fn depart(&mut self, room: &RoomKey, id: &ByteString) {
+    /// A member of this node is not present any more, or never will be. One whose client came back on another shard or node
+    /// before this was said stays there.
+    fn depart(&mut self, room: &RoomKey, id: &ByteString, shard: u8) {
         let me = self.me;
-        let Some(roll) = self.rolls.get_mut(room) else { return };
+        let Some(roll) = self.rolls.get_mut(room).filter(|roll| !roll.has_moved(id, shard)) else { return };
         roll.remove_own(id);
         for join in roll.take_waiting(id) {
             let join = PendingJoin { present: false, ..join };
             self.effects.push_back(Effect::Proceed { room: room.clone(), join });
         }
         match roll.owner {
-            Some(owner) if owner == me => self.unlist(room, id),
+            Some(owner) if owner == me && roll.is_listed_by(me, id) => self.unlist(room, id),
+            Some(owner) if owner == me => {}
             Some(owner) => {
                 let bytes = Said::Depart { id: id.as_bytes() }.encode(room);
                 self.effects.push_back(Effect::Send { to: owner, room: room.clone(), bytes });

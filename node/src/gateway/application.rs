@@ -113,7 +113,11 @@ impl Gateway {
     pub(super) fn send_away(&mut self, asker: &Asker, leaving: Leaving, now: Instant) {
         self.rooms_until(asker, leaving).into_iter().for_each(|room| self.deliver_member(room, asker.key));
         match leaving {
-            Leaving::Connection => self.close(asker.key, CloseReason::ServerClose, now),
+            Leaving::Connection => {
+                self.close(asker.key, CloseReason::ServerClose, now);
+                // One that polls would keep its rooms and its id until it has fetched the word that it is closed.
+                self.leave_everything(asker.key, Departure::Closed(CloseReason::ServerClose), now);
+            }
             Leaving::Namespace if self.socket_of(asker).is_some() => {
                 self.say(asker, &Packet::Disconnect { nsp: asker.namespace.clone() });
                 self.leave_namespace(asker.key, &asker.namespace, Departure::Dismissed, now);

@@ -51,7 +51,7 @@ impl Gateway {
             Message::JoinPresent { room, want, member, ask } => {
                 self.slots.handle_join_present(&room, want, member, ask, now, now_ms);
             }
-            Message::Depart { room, id } => self.slots.handle_depart(&room, &id, now, now_ms),
+            Message::Depart { room, id, shard } => self.slots.handle_depart(&room, &id, shard, now, now_ms),
             Message::Presence { room, ask } => self.slots.handle_presence(&room, ask),
             Message::Change { room, change } => self.handle_change(&room, &change),
             Message::Leave { room, shard } => self.slots.handle_leave(&room, shard, now),

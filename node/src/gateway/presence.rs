@@ -146,9 +146,9 @@ impl Gateway {
         let Some(room) = self.rooms.get(id).map(|room| room.key.clone()) else { return };
         let shard = self.context.shard_of_slot(room.slot());
         if shard == self.shard {
-            self.slots.handle_depart(&room, &socket, clock::now(), clock::wall_ms());
+            self.slots.handle_depart(&room, &socket, shard, clock::now(), clock::wall_ms());
         } else {
-            self.outgoing[usize::from(shard)].push(Message::Depart { room, id: socket });
+            self.outgoing[usize::from(shard)].push(Message::Depart { room, id: socket, shard: self.shard });
         }
     }
 

@@ -18,13 +18,12 @@ use mesh::{
     slot::{History, Stamp, Want},
     wire::message::{Frame, Refusal},
 };
-use protocol::engine::session::CloseReason;
 use serde_json::json;
 
 use super::{Asker, Entry, Gateway, JoinQuestion, Leaving, Question, Task, epochs::position, recoverable::Step};
 use crate::{
     clock, envelope,
-    handler::{Audience, Decision, Departure, Outcome, Refused, Then},
+    handler::{Audience, Decision, Outcome, Refused, Then},
     message::Message,
     metrics::{Label as _, RecoveryResult},
     orders::{Deed, Order},
@@ -309,9 +308,7 @@ impl Gateway {
             return self.tasks.push(Task::Evict { node: NodeId(node), order });
         }
         if let Some(asker) = self.asker_of(id) {
-            self.close(asker.key, CloseReason::ServerClose, now);
-            // One that polls would keep its id until it has fetched the word that it is closed.
-            return self.leave_everything(asker.key, Departure::Closed(CloseReason::ServerClose), now);
+            return self.send_away(&asker, Leaving::Connection, now);
         }
         let order = Arc::new(order);
         let others = (0..self.outgoing.len()).filter_map(|shard| u8::try_from(shard).ok());

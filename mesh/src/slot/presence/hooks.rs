@@ -99,9 +99,9 @@ impl Slots {
         self.perform_presence(now, now_ms);
     }
 
-    /// The member `id` of this node is not present in `room` any more. Unknown ones are no error.
-    pub fn handle_depart(&mut self, room: &RoomKey, id: &ByteString, now: Instant, now_ms: u64) {
-        self.presence.depart(room, id);
+    /// The member `id` on that shard of this node is not present in `room` any more. Unknown ones are no error.
+    pub fn handle_depart(&mut self, room: &RoomKey, id: &ByteString, shard: u8, now: Instant, now_ms: u64) {
+        self.presence.depart(room, id, shard);
         self.perform_presence(now, now_ms);
     }
 

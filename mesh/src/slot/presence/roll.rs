@@ -84,24 +84,30 @@ impl Roll {
         }
     }
 
-    /// Adds a member of this node; whether it was none before.
+    /// Adds a member of this node, or notes on which shard it is now; whether it was none before.
     pub(super) fn add_own(&mut self, member: Member, shard: u8) -> bool {
-        if self.own.contains_key(&member.id) {
-            return false;
-        }
-        self.own.insert(member.id, Own { shard, body: member.body });
+        let before = self.remove_own(&member.id);
+        let is_new = before.is_none();
+        self.own.insert(member.id, Own { shard, body: before.unwrap_or(member.body) });
         *self.own_by_shard.entry(shard).or_default() += 1;
-        true
+        is_new
     }
 
-    pub(super) fn remove_own(&mut self, id: &ByteString) {
-        let Some(Own { shard, .. }) = self.own.remove(id) else { return };
+    /// Whether the member of this node is on another shard than that.
+    pub(super) fn has_moved(&self, id: &ByteString, from: u8) -> bool {
+        self.own.get(id).is_some_and(|own| own.shard != from)
+    }
+
+    /// Takes a member of this node out; what was shown of it.
+    pub(super) fn remove_own(&mut self, id: &ByteString) -> Option<ByteString> {
+        let Own { shard, body } = self.own.remove(id)?;
         if let Some(count) = self.own_by_shard.get_mut(&shard) {
             *count -= 1;
             if *count == 0 {
                 self.own_by_shard.remove(&shard);
             }
         }
+        Some(body)
     }
 
     pub(super) fn own_members(&self) -> Vec<Member> {

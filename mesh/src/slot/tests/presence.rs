@@ -61,7 +61,7 @@ impl World {
         at.onlookers.views.remove(&who);
         // Joins under way make no member any more.
         at.onlookers.joining.retain(|_, joining| *joining != who);
-        at.slots.handle_depart(room, &id.into(), now, now_ms);
+        at.slots.handle_depart(room, &id.into(), 0, now, now_ms);
     }
 
     /// What the member `id` of `node` sees.
@@ -118,6 +118,27 @@ fn members_on_all_nodes_see_each_other_and_are_told_once() {
     assert_eq!(world.sees(0, &room, "a"), ["a", "c"]);
     assert_eq!(world.sees(2, &room, "c"), ["a", "c"]);
     assert_eq!(world.told(0), ["-b"]);
+}
+
+#[test]
+fn who_came_back_elsewhere_stays_when_its_old_socket_goes() {
+    let (room, id) = (room_of(0, 3), ByteString::from("a"));
+    for ((node, shard), back) in [((0, 1), 0), ((1, 1), 1), ((0, 0), 1), ((1, 0), 0), ((1, 0), 2)] {
+        let mut world = World::settled();
+        let (now, now_ms) = (world.now, world.now_ms);
+        world.show(2, &room, "b");
+        let (old, ask) = (Member { body: body(&id), id: id.clone() }, Ask { shard, token: world.token() });
+        world.nodes[node].slots.handle_join_present(&room, Want::Nothing, old, ask, now, now_ms);
+        world.settle();
+        world.show(back, &room, "a");
+        world.settle();
+        world.nodes[node].slots.handle_depart(&room, &id, shard, now, now_ms);
+        world.settle();
+        assert_eq!(world.sees(2, &room, "b"), ["a", "b"], "from shard {shard} of node {node} to node {back}");
+        world.hide(back, &room, "a");
+        world.settle();
+        assert_eq!(world.sees(2, &room, "b"), ["b"]);
+    }
 }
 
 #[test]
