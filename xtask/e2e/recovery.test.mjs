@@ -306,9 +306,14 @@ describe("recovery by configuration", () => {
     const guest = await Guest.at(way.url, { ...MODES.polling, reconnectionDelay: 500, reconnectionDelayMax: 500 });
     const room = freshRoom();
     await join(guest.socket, room);
+    // Between two polls it would not notice.
+    await pause(300);
+    // Its goodbye gets nowhere, and nobody hears the answer to its last poll.
+    way.turn("http://127.0.0.1:1");
     way.lose();
-    // It answers the last poll, which nobody hears.
     await publish(speaker, room, "m", [0]);
+    await pause(200);
+    way.turn(cluster.nodes[0].url);
     assert.equal((await guest.connected(2)).recovered, true);
     await until(() => guest.values("m").length === 1, 8_000, () => "what it missed");
   });
