@@ -141,6 +141,12 @@ impl World {
                 }
             }
         }
+        // Wires take everything at once.
+        let (now, now_ms) = (self.now, self.now_ms);
+        self.at(node).look_at_lanes(|_, _| 0, now, now_ms);
+        if self.at(node).has_output() {
+            self.settle(node);
+        }
     }
 
     /// Delivers until nothing is on the wire.
