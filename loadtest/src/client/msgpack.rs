@@ -9,10 +9,6 @@ use protocol::socketio::{Decoder, DecoderLimits, Encoded, Packet, Parser};
 
 use super::ClientError;
 
-/// The server is what is measured, not what is doubted.
-const LIMITS: DecoderLimits =
-    DecoderLimits { attachments: usize::MAX, bytes: usize::MAX, name_bytes: usize::MAX, json_depth: 128 };
-
 /// Whether this begins as an event does, with the type as the first field of a small map. Of others [`unpack`] tells.
 pub(super) fn is_event(packed: &[u8]) -> bool {
     matches!(packed, [0x80..=0x8f, 0xa4, b't', b'y', b'p', b'e', 2, ..])
@@ -37,7 +33,7 @@ pub(super) fn unpack(packed: &[u8]) -> Result<(Vec<u8>, Vec<Bytes>), ClientError
 }
 
 fn decode(parser: Parser, messages: impl IntoIterator<Item = Message>) -> Result<Packet, ClientError> {
-    let mut decoder = Decoder::for_parser(parser, LIMITS);
+    let mut decoder = Decoder::for_parser(parser, DecoderLimits::NONE);
     let last = messages.into_iter().try_fold(None, |_, message| decoder.decode(message));
     last.ok().flatten().ok_or(ClientError::Packet)
 }

@@ -7,7 +7,7 @@ use std::fmt;
 
 use bytestring::ByteString;
 
-use super::{JsonError, MsgPackError, Packet, Parser, ROOT_NAMESPACE, codec, msgpack, old};
+use super::{JsonError, MsgPackError, Packet, Parser, ROOT_NAMESPACE, codec, json, msgpack, old};
 use crate::engine::Message;
 
 /// What one client may send (reliability.md 4.4).
@@ -21,6 +21,16 @@ pub struct DecoderLimits {
     pub name_bytes: usize,
     /// Nested arrays and objects.
     pub json_depth: usize,
+}
+
+impl DecoderLimits {
+    /// For packets of a server, not of a client: only nesting has a bound, the deepest that can be read at all.
+    pub const NONE: DecoderLimits = DecoderLimits {
+        attachments: usize::MAX,
+        bytes: usize::MAX,
+        name_bytes: usize::MAX,
+        json_depth: json::DEPTH_MAX,
+    };
 }
 
 /// Decodes the messages of one session, in their order.

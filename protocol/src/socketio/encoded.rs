@@ -6,7 +6,7 @@
 use bytes::Bytes;
 use bytestring::ByteString;
 
-use super::{DecodeError, Decoder, DecoderLimits, Packet, codec, json, msgpack, old};
+use super::{DecodeError, Decoder, DecoderLimits, Packet, codec, msgpack, old};
 use crate::engine::{
     Message,
     frame::{self, FrameError},
@@ -85,16 +85,10 @@ impl Packet {
 /// # Errors
 /// The bytes are not such frames; nothing is to be sent.
 pub fn transcode(frames: &Bytes, parser: Parser) -> Result<Bytes, TranscodeError> {
-    const NO_LIMITS: DecoderLimits = DecoderLimits {
-        attachments: usize::MAX,
-        bytes: usize::MAX,
-        name_bytes: usize::MAX,
-        json_depth: json::DEPTH_MAX,
-    };
     if parser == Parser::Old {
         return Ok(old::transcode(frames)?);
     }
-    let mut decoder = Decoder::for_parser(Parser::Json, NO_LIMITS);
+    let mut decoder = Decoder::for_parser(Parser::Json, DecoderLimits::NONE);
     let mut out = Vec::new();
     for message in frame::messages(frames) {
         if let Some(packet) = decoder.decode(message?)? {
