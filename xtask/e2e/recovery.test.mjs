@@ -9,6 +9,7 @@ import parser from "socket.io-msgpack-parser";
 import { closeAll, connect, done, freshRoom, join, publish, range } from "./lib/client.mjs";
 import { startCluster } from "./lib/cluster.mjs";
 import { Guest, Way, whyAnew } from "./lib/returning.mjs";
+import { onClusters } from "./lib/suite.mjs";
 import { pause, until } from "./lib/wait.mjs";
 
 /** Everybody may, and sessions last two seconds; in `/off` there are none. */
@@ -279,7 +280,7 @@ describe("recovery by configuration", () => {
   before(async () => {
     const file = path(folder, "starling.toml");
     writeFileSync(file, RULES);
-    cluster = await startCluster(1, ["--config", file], { STARLING_SERVER__SHARDS: "1" });
+    cluster = await startCluster(1, ["--config", file]);
     way = await Way.to(cluster.nodes[0].url);
   });
   after(async () => {
@@ -299,23 +300,6 @@ describe("recovery by configuration", () => {
     assert.equal((await guest.connected(2)).recovered, true);
     await until(() => guest.values("m").length === 30, 8_000, () => `30 messages, got ${guest.values("m").length}`);
     assert.deepEqual(guest.values("m"), range(0, 30));
-  });
-
-  test("who polls comes back to the very thread on which its old session waits for a poll", async () => {
-    const speaker = await connect(cluster.nodes[0].url);
-    const guest = await Guest.at(way.url, { ...MODES.polling, reconnectionDelay: 500, reconnectionDelayMax: 500 });
-    const room = freshRoom();
-    await join(guest.socket, room);
-    // Between two polls it would not notice.
-    await pause(300);
-    // Its goodbye gets nowhere, and nobody hears the answer to its last poll.
-    way.turn("http://127.0.0.1:1");
-    way.lose();
-    await publish(speaker, room, "m", [0]);
-    await pause(200);
-    way.turn(cluster.nodes[0].url);
-    assert.equal((await guest.connected(2)).recovered, true);
-    await until(() => guest.values("m").length === 1, 8_000, () => "what it missed");
   });
 
   test("who is away longer than the window begins anew, and is not given half of it", async () => {
@@ -339,3 +323,24 @@ describe("recovery by configuration", () => {
     assert.deepEqual([socket._pid, Boolean(socket.recovered)], [undefined, false]);
   });
 });
+
+onClusters([1], "recovery on one thread", (nodes) => {
+  test("who polls comes back to the very thread on which its old session waits for a poll", async (context) => {
+    const way = await Way.to(nodes()[0].url);
+    context.after(() => way.close());
+    const speaker = await connect(nodes()[0].url);
+    const guest = await Guest.at(way.url, { ...MODES.polling, reconnectionDelay: 500, reconnectionDelayMax: 500 });
+    const room = freshRoom();
+    await join(guest.socket, room);
+    // Between two polls it would not notice.
+    await pause(300);
+    // Its goodbye gets nowhere, and nobody hears the answer to its last poll.
+    way.turn("http://127.0.0.1:1");
+    way.lose();
+    await publish(speaker, room, "m", [0]);
+    await pause(200);
+    way.turn(nodes()[0].url);
+    assert.equal((await guest.connected(2)).recovered, true);
+    await until(() => guest.values("m").length === 1, 8_000, () => "what it missed");
+  });
+}, [], { STARLING_SERVER__SHARDS: "1" });
