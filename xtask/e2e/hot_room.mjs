@@ -4,10 +4,11 @@
 // when nothing was lost or refused, no lane overflowed, and the quiet rooms were served in time.
 
 import assert from "node:assert/strict";
-import { closeAll, freshRoom } from "./lib/client.mjs";
+import { freshRoom } from "./lib/client.mjs";
 import { startCluster, starling } from "./lib/cluster.mjs";
 import { partsOf } from "./lib/frames.mjs";
 import { loadtest } from "./lib/loadtest.mjs";
+import { tryOn } from "./lib/trial.mjs";
 import { pause } from "./lib/wait.mjs";
 
 /** Bytes a second of the slow line. */
@@ -25,16 +26,7 @@ const LENIENT = ["lost", "refused", "orders", "disconnects"].flatMap((figure) =>
 
 for (const rate of [undefined, SLOW]) {
   console.log(rate ? `a line of ${rate / 1e6} MB/s to one node` : "the lines of this machine");
-  const cluster = await startCluster(3, [], {}, starling(), rate && 1);
-  try {
-    await trial(cluster, rate);
-  } catch (error) {
-    console.error(`FAILED: ${error.message}`);
-    process.exitCode = 1;
-  } finally {
-    closeAll();
-    await cluster.stop();
-  }
+  await tryOn(await startCluster(3, [], {}, starling(), rate && 1), (cluster) => trial(cluster, rate));
 }
 if (!process.exitCode) console.log("every promise held");
 

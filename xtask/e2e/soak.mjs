@@ -7,9 +7,10 @@
 import assert from "node:assert/strict";
 import { spawn } from "node:child_process";
 import { parseArgs } from "node:util";
-import { closeAll, connect, freshRoom, join, publish, range, received } from "./lib/client.mjs";
+import { connect, freshRoom, join, publish, range, received } from "./lib/client.mjs";
 import { startCluster } from "./lib/cluster.mjs";
 import { partsOf, roomFrames } from "./lib/frames.mjs";
+import { tryOn } from "./lib/trial.mjs";
 import { pause, until } from "./lib/wait.mjs";
 
 const { values } = parseArgs({
@@ -20,19 +21,12 @@ const { values } = parseArgs({
   },
 });
 const LAST = 50;
-const cluster = await startCluster(3);
-try {
+await tryOn(await startCluster(3), async (cluster) => {
   console.log(`three processes: ${cluster.nodes.map((node) => `${node.name} ${node.url}`).join(", ")}`);
   await idleNode(cluster.nodes);
   await load(cluster.nodes);
   console.log("every promise held");
-} catch (error) {
-  console.error(`FAILED: ${error.message}`);
-  process.exitCode = 1;
-} finally {
-  closeAll();
-  await cluster.stop();
-}
+});
 
 /** Before the load, when nothing else is on the links: a node without part in a room receives none of its frames. */
 async function idleNode(nodes) {
