@@ -61,6 +61,7 @@ mod terms;
 #[cfg(test)]
 mod tests;
 mod tick;
+mod unanswered;
 mod unheard;
 mod volatile;
 

@@ -193,7 +193,7 @@ impl Slots {
         }
     }
 
-    /// Shows what may be shown and was not, as far as the lanes have room (`pace`).
+    /// Shows what may be shown and was not, as far as the lanes have space (`pace`).
     pub(super) fn release_tail(&mut self, number: u16, now_ms: u64) {
         let Some(seat) = self.seats.get(&number) else { return };
         let (false, Some(lead)) = (seat.gives_way(), seat.lead()) else { return };

@@ -1,4 +1,4 @@
-//! Pace: a slot gives a lane no more than the lane carries away, and a hot slot leaves room for quiet ones (`mesh.md` 3 i, j).
+//! Pace: a slot gives a lane no more than the lane carries away, and a hot slot leaves space for quiet ones (`mesh.md` 3 i, j).
 //!
 //! What does not fit waits where it is anyway and has a bound: stamped frames in the owner's tail, publishes at their origin. So their
 //! publishers are answered later, or `overloaded`, where a full lane would lose frames of every room in it.
@@ -17,7 +17,7 @@ use crate::{LANE_SOFT_BYTES, LANE_SPARE_BYTES, NodeId};
 
 /// A slot is hot while more than this of it waits.
 const HOT_BYTES: usize = 64 * 1024;
-/// A lane that holds this much is long: it takes nothing of a hot slot, and still has room to spare for what is volatile.
+/// A lane that holds this much is long: it takes nothing of a hot slot, and still has space to spare for what is volatile.
 const LONG_BYTES: usize = LANE_SPARE_BYTES / 2;
 /// And from here on nothing of any slot. The other half is for what never waits: frames for a replica, answers, presence.
 const MOST_BYTES: usize = LANE_SOFT_BYTES / 2;
@@ -54,7 +54,7 @@ impl Pace {
     }
 
     /// Bytes that the lane to `node` takes of a slot of which `waiting` bytes wait. A frame fits if that is any.
-    pub(super) fn room(&self, node: NodeId, slot: u16, waiting: usize) -> usize {
+    pub(super) fn space(&self, node: NodeId, slot: u16, waiting: usize) -> usize {
         let most = if waiting > HOT_BYTES { LONG_BYTES } else { MOST_BYTES };
         match self.lanes.get(&(node, lane_of(slot))) {
             Some(backlog) if backlog.given_up => usize::MAX,
@@ -63,7 +63,7 @@ impl Pace {
         }
     }
 
-    /// Something of the slot found no room.
+    /// Something of the slot found no space.
     pub(super) fn wait(&mut self, slot: u16) {
         self.waiting.entry(slot).or_insert(self.looks);
     }
@@ -76,7 +76,7 @@ impl Pace {
 
 impl Slots {
     /// Ends a turn, after its frames were given to the lanes: `queued` tells the bytes that wait in one, 0 where there is no link.
-    /// Slots that waited for room go on, so there may be outputs afterwards.
+    /// Slots that waited for space go on, so there may be outputs afterwards.
     pub fn look_at_lanes(&mut self, queued: impl Fn(NodeId, u8) -> usize, now: Instant, now_ms: u64) {
         self.pace.lanes.retain(|(node, lane), backlog| {
             backlog.bytes = queued(*node, *lane);
@@ -104,17 +104,17 @@ impl Slots {
         self.pace.look_at = (!self.pace.waiting.is_empty()).then(|| now + LOOK);
     }
 
-    /// Slots that wait for room in a lane.
+    /// Slots that wait for space in a lane.
     pub fn waiting_for_lanes(&self) -> usize {
         self.pace.waiting.len()
     }
 
-    /// Whether the first frame of the tail is one up to `upto`, and every node that wants it has room for it or had its time.
+    /// Whether the first frame of the tail is one up to `upto`, and every node that wants it has space for it or had its time.
     pub(super) fn may_show(&mut self, number: u16, upto: u64, now_ms: u64) -> bool {
         let Some(Slot::Owner(book)) = self.slots.get(&number) else { return false };
         let Some(next) = book.tail.front().filter(|next| next.frame.n <= upto) else { return false };
         let mut nodes = book.rooms.get(&next.frame.room).into_iter().flat_map(|room| &room.nodes);
-        let fits = nodes.all(|node| self.pace.room(*node, number, book.tail_bytes()) > 0);
+        let fits = nodes.all(|node| self.pace.space(*node, number, book.tail_bytes()) > 0);
         let may = fits || now_ms.saturating_sub(next.frame.time_ms) >= AGE_MAX_MS;
         if !may {
             self.pace.wait(number);

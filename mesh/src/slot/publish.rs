@@ -8,8 +8,7 @@ use std::time::Instant;
 use super::{
     Answer, Ask, Publish, Seat, Slot, Slots, Stamp,
     book::{MERGED, Rules, Verdict, Waiter},
-    follower::{Follower, Unanswered, refusal_of},
-    history::UNREACHABLE,
+    follower::Follower,
 };
 use crate::{
     NodeId,
@@ -18,9 +17,6 @@ use crate::{
         triple::Say,
     },
 };
-
-/// Publishes of this node that may wait while a slot is being handed over.
-const HELD_MAX: usize = 4_096;
 
 /// Where a life begins to count its publishes. An owner's answer names no life: one that was meant for the life before, and comes
 /// when the next has its link already, must not answer what that one published. `generation` is when it began, in milliseconds, and nobody
@@ -66,13 +62,14 @@ impl Slots {
     pub(super) fn publish_frame(&mut self, frame: Frame, ask: Ask, is_new: bool, now: Instant, now_ms: u64) {
         let number = frame.slot;
         let limits = self.config.limits.clone();
+        let deadline = now + limits.patience;
         self.slot(number);
         let seat = self.seats.get_mut(&number);
         if let Some(lead) = seat.filter(|seat| seat.is_closed()).and_then(|seat| seat.lead_mut()) {
-            if lead.held.len() >= HELD_MAX {
-                return self.answer(ask, Answer::Published(Err(refusal_of(&frame, Refusal::BUSY))));
+            if let Err((ask, refusal)) = lead.held.push(frame, ask, deadline) {
+                self.answer(ask, refusal);
             }
-            return lead.held.push_back((frame, ask, now + limits.patience));
+            return;
         }
         let (storage, alone, remember) =
             (self.storage_of(number), self.is_alone(number), self.seats.contains_key(&number));
@@ -84,22 +81,19 @@ impl Slots {
                     // Its stamp was forgotten: it may have had an effect.
                     Some(Err(Refusal::Timeout))
                 } else {
-                    self.perform(number, verdict, Waiter::Here(ask, now + limits.patience), now_ms)
+                    self.perform(number, verdict, Waiter::Here(ask, deadline), now_ms)
                 };
                 if let Some(result) = result {
                     self.answer(ask, Answer::Published(result));
                 }
             }
-            Slot::Follower(follower) => {
-                let deadline = now + limits.patience;
-                match follower.enqueue(Unanswered::new(frame, ask, deadline)) {
-                    Ok(()) => {
-                        self.attend(number, now);
-                        self.send_newest(number, now);
-                    }
-                    Err((ask, why)) => self.answer(ask, Answer::Published(Err(why))),
+            Slot::Follower(follower) => match follower.unanswered.push(frame, ask, deadline) {
+                Ok(()) => {
+                    self.attend(number, now);
+                    self.send_newest(number, now);
                 }
-            }
+                Err((ask, refusal)) => self.answer(ask, refusal),
+            },
         }
     }
 
@@ -145,9 +139,9 @@ impl Slots {
     pub(super) fn handle_published(&mut self, from: NodeId, slot: u16, oseq: u64, result: Result<Stamp, Refusal>) {
         if let Some(Slot::Follower(follower)) = self.slots.get_mut(&slot)
             && follower.owner == Some(from)
-            && let Some(unanswered) = follower.answered(oseq)
+            && let Some(ask) = follower.unanswered.answered(oseq)
         {
-            self.answer(unanswered.ask, Answer::Published(result));
+            self.answer(ask, Answer::Published(result));
         }
     }
 
@@ -216,7 +210,7 @@ impl Slots {
     pub(super) fn publish_held(&mut self, number: u16, now: Instant, now_ms: u64) {
         let lead = self.seats.get_mut(&number).filter(|seat| !seat.is_closed()).and_then(|seat| seat.lead_mut());
         let held = lead.map(|lead| std::mem::take(&mut lead.held)).unwrap_or_default();
-        for (frame, ask, _) in held {
+        for (frame, ask) in held.into_publishes() {
             self.publish_frame(frame, ask, true, now, now_ms);
         }
     }
@@ -228,31 +222,30 @@ impl Slots {
                 self.answer(ask, Answer::Published(Err(Refusal::Timeout)));
             }
         }
-        while let Some(lead) = self.seats.get_mut(&number).and_then(Seat::lead_mut)
-            && lead.held.front().is_some_and(|(.., until)| *until <= now)
-            && let Some((frame, ask, _)) = lead.held.pop_front()
-        {
-            self.answer(ask, Answer::Published(Err(refusal_of(&frame, UNREACHABLE))));
+        let lead = self.seats.get_mut(&number).and_then(Seat::lead_mut);
+        for (ask, refusal) in lead.map(|lead| lead.held.give_up(now)).unwrap_or_default() {
+            self.answer(ask, refusal);
         }
     }
 
     /// Sends the newest publish of the slot, unless it has to wait.
     fn send_newest(&mut self, number: u16, now: Instant) {
-        let (lineage, room) = (self.lineage_of(number), self.room_to_owner(number));
-        if room == 0 {
+        let (lineage, space) = (self.lineage_of(number), self.space_to_owner(number));
+        if space == 0 {
             self.pace.wait(number);
         } else if let Some((owner, follower)) = self.reachable(number)
-            && let Some(frame) = follower.newest_to_send(lineage, now)
+            && !follower.again
+            && let Some(frame) = follower.unanswered.newest_to_send(lineage, now)
         {
             self.send(owner, number, frame);
         }
     }
 
-    /// Sends unanswered publishes of the slot, in order and as far as the lane has room: all, or only those that are due.
+    /// Sends unanswered publishes of the slot, in order and as far as the lane has space: all, or only those that are due.
     pub(super) fn resend(&mut self, number: u16, all: bool, now: Instant) {
-        let (lineage, room) = (self.lineage_of(number), self.room_to_owner(number));
+        let (lineage, space) = (self.lineage_of(number), self.space_to_owner(number));
         let Some((owner, follower)) = self.reachable(number) else { return };
-        let (frames, more) = follower.due_to_send(all, room, lineage, now);
+        let (frames, more) = follower.unanswered.due_to_send(all, space, lineage, now);
         for frame in frames {
             self.send(owner, number, frame);
         }
@@ -262,9 +255,9 @@ impl Slots {
     }
 
     /// Bytes of publishes that the lane to the slot's owner takes.
-    fn room_to_owner(&mut self, number: u16) -> usize {
-        let waiting = self.reachable(number).map(|(owner, follower)| (owner, follower.unanswered_bytes()));
-        waiting.map_or(0, |(owner, bytes)| self.pace.room(owner, number, bytes))
+    fn space_to_owner(&mut self, number: u16) -> usize {
+        let waiting = self.reachable(number).map(|(owner, follower)| (owner, follower.unanswered.bytes()));
+        waiting.map_or(0, |(owner, bytes)| self.pace.space(owner, number, bytes))
     }
 
     /// The lineage that the slot is in, as far as this node knows; 0 = it knows of none.

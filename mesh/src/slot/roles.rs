@@ -3,7 +3,7 @@
 //! Invariants: nothing that waits is lost when a slot changes hands: publishes and joins are done again in their order
 //! under the new role; interest of a peer lives as long as its link.
 
-use std::{collections::VecDeque, time::Instant};
+use std::time::Instant;
 
 use super::{
     Ask, Slot, Slots,
@@ -11,6 +11,7 @@ use super::{
     follower::{Followed, Follower, Stream},
     lane_of,
     seat::Lead,
+    unanswered::Queue,
 };
 use crate::{
     NodeId, View,
@@ -197,7 +198,7 @@ impl Slots {
             .iter()
             .flat_map(|tailed| tailed.waiting.iter().filter_map(here).map(|ask| (unstamped(&tailed.frame), ask)));
         let Lead { held, early, .. } = lead;
-        let held = held.into_iter().map(|(frame, ask, _)| (frame, ask));
+        let held = held.into_publishes();
         let again: Vec<(Frame, Ask)> = unshown.chain(held).collect();
         self.reassign(number, now);
         self.ask_elsewhere(early, now, now_ms);
@@ -222,9 +223,9 @@ impl Slots {
         book.inherit(now);
         let mut missed = Vec::new();
         let (mut lost, mut joins) = (Vec::new(), Vec::new());
-        let mut unanswered = VecDeque::new();
+        let mut unanswered = Queue::default();
         if let Some(mut follower) = follower {
-            unanswered = follower.take_unanswered();
+            unanswered = std::mem::take(&mut follower.unanswered);
             let lineage = book.term.lineage;
             for (key, followed) in follower.rooms {
                 let room = book.room(&key);
@@ -257,9 +258,8 @@ impl Slots {
         for room in lost {
             self.gap(&room);
         }
-        for unanswered in unanswered {
-            let ask = unanswered.ask;
-            self.publish_frame(unanswered.into_frame(), ask, false, now, now_ms);
+        for (frame, ask) in unanswered.into_publishes() {
+            self.publish_frame(frame, ask, false, now, now_ms);
         }
         for (room, join) in joins {
             self.join(&room, join, now, now_ms);

@@ -7,14 +7,14 @@
 //! - who hands over neither stamps nor shows any more.
 
 use std::{
-    collections::{HashSet, VecDeque},
+    collections::HashSet,
     sync::Arc,
     time::{Duration, Instant},
 };
 
 use bytes::Bytes;
 
-use super::{Ask, book::Book};
+use super::{book::Book, unanswered::Queue};
 use crate::wire::{
     message::Frame,
     triple::{Life, Term, TermId, Triple},
@@ -68,8 +68,8 @@ pub(crate) struct Lead {
     pub(crate) sent: u64,
     /// Looks in a row at which the slot was to be handed over, and had frames that were not shown yet.
     pub(crate) busy_looks: u32,
-    /// Publishes of this node that came while the slot is being handed over, and until when each may wait.
-    pub(crate) held: VecDeque<(Frame, Ask, Instant)>,
+    /// Publishes of this node that came while the slot is being handed over.
+    pub(crate) held: Queue,
     /// What was asked before all was shown that may have been shown before.
     pub(crate) early: Vec<super::early::Early>,
     /// What is on this node's disk is being looked through: nobody may bring the same a second time.

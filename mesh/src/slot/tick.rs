@@ -128,9 +128,7 @@ impl Slots {
 
 /// Publishes and joins whose patience is over.
 fn give_up(follower: &mut Follower, now: Instant) -> Vec<(Ask, Answer)> {
-    let publishes = follower.overdue(now).into_iter();
-    let mut answers: Vec<(Ask, Answer)> =
-        publishes.map(|unanswered| (unanswered.ask, Answer::Published(Err(unanswered.refusal())))).collect();
+    let mut answers = follower.unanswered.give_up(now);
     for room in follower.rooms.values_mut() {
         let (over, waiting): (Vec<PendingJoin>, Vec<PendingJoin>) =
             std::mem::take(&mut room.joins).into_iter().partition(|join| join.deadline <= now);
