@@ -25,6 +25,13 @@ const RETURN_NS: u64 = 3 * SECOND_NS;
 
 /// What to try.
 #[derive(Clone, Debug, Args)]
+// A thousand clients. Of fifty on a node, their own random pauses alone would put too many into one second, more often than not.
+#[command(
+    mut_arg("rooms", |arg| arg.default_value("25")),
+    mut_arg("rooms_per_subscriber", |arg| arg.default_value("1")),
+    mut_arg("crowd", |arg| arg.default_value("40")),
+    mut_arg("rate", |arg| arg.default_value("200"))
+)]
 pub(crate) struct RollArgs {
     /// Times that all nodes are restarted.
     #[arg(long, default_value_t = 1)]
