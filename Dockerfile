@@ -1,4 +1,4 @@
-# The image of a node: one static binary and an empty data folder, nothing else. No shell, no libc, no package to update.
+# The image of a node: one static binary, its licences and an empty data folder. No shell, no libc, no package to update.
 #
 #   cargo xtask image            builds the static binary and lays out target/image
 #   docker build -t starling:0.1.0 .      (or podman, or buildah)
@@ -6,7 +6,7 @@
 # The binary is built outside: the build then needs no base image, and the image holds exactly what was tested.
 FROM scratch
 
-COPY target/image/starling /starling
+COPY target/image/starling target/image/NOTICES /
 # Owned by the user below, so that a fresh volume mounted here can be written.
 COPY --chown=10001:10001 target/image/data /var/lib/starling
 

@@ -2,7 +2,7 @@
 //!
 //! Invariant: the binary has no dynamic section, since the image has no loader and no libc.
 
-use crate::run;
+use crate::{notices, run};
 use anyhow::{Context, Result, bail};
 use std::path::{Path, PathBuf};
 
@@ -41,6 +41,7 @@ pub(crate) fn lay_out(binary: &Path, image: &Path) -> Result<()> {
     // An empty folder is not copied by every builder.
     std::fs::write(image.join("data/.keep"), "")?;
     std::fs::copy(binary, image.join("starling"))?;
+    std::fs::write(image.join("NOTICES"), notices::of_server(TARGET)?)?;
     Ok(())
 }
 

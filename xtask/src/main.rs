@@ -19,6 +19,7 @@ mod instructions;
 mod kube;
 mod localset;
 mod model;
+mod notices;
 mod plant;
 mod run;
 mod server;

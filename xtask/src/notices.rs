@@ -1,0 +1,103 @@
+//! The notices that go with the binary: most licences of what it is made of ask that their text travels with it.
+//!
+//! Invariants: every crate that is linked in is named, with where its source is to be had, which the MPL asks for; texts are read from
+//! the crates themselves, and one that several have is given once. Which licences are allowed is for `deny.toml` to say.
+
+use crate::run;
+use anyhow::{Context, Result};
+use serde::Deserialize;
+use std::collections::{BTreeMap, BTreeSet};
+use std::fs;
+use std::path::{Path, PathBuf};
+
+const HEAD: &str = "\
+Starling is given away under the MIT licence or the Apache licence 2.0, as you like. It is made with what follows.
+
+The standard library of Rust: MIT OR Apache-2.0, https://github.com/rust-lang/rust
+In a static build, the C library of the machine that built it; usually glibc: LGPL-2.1-or-later, https://www.gnu.org/software/libc
+";
+/// What is ours or embedded in our crates, and the file with its licence.
+const OWN: [(&str, &str); 3] =
+    [("Starling", "LICENSE-MIT"), ("Starling", "LICENSE-APACHE"), ("socket.io-client", "node/assets/client/README.md")];
+
+#[derive(Deserialize)]
+struct Metadata {
+    packages: Vec<Package>,
+}
+
+#[derive(Deserialize)]
+struct Package {
+    name: String,
+    version: String,
+    license: Option<String>,
+    /// `None` for members of the workspace.
+    source: Option<String>,
+    manifest_path: PathBuf,
+}
+
+/// The notices of the server, built for `target`.
+pub(crate) fn of_server(target: &str) -> Result<String> {
+    let mut notices = HEAD.to_owned();
+    let mut texts: BTreeMap<String, BTreeSet<String>> = BTreeMap::new();
+    for (name, file) in OWN {
+        texts.entry(read(&run::root().join(file))?).or_default().insert(name.to_owned());
+    }
+    for Package { name, version, license, manifest_path, .. } in linked(target)? {
+        let license = license.with_context(|| format!("{name} names no licence"))?;
+        notices += &format!("{name} {version}: {license}, https://crates.io/crates/{name}/{version}\n");
+        // One folder deeper is what a crate brings along in another language.
+        for file in licence_files(manifest_path.parent().unwrap_or(&manifest_path), 1)? {
+            texts.entry(read(&file)?).or_default().insert(name.clone());
+        }
+    }
+    for (text, names) in texts {
+        notices += &format!("\n{:=<80}\n{}\n\n{text}\n", "", Vec::from_iter(names).join(", "));
+    }
+    Ok(notices)
+}
+
+/// The crates of others that end up in the binary: none that only builds or tests it.
+fn linked(target: &str) -> Result<Vec<Package>> {
+    let tree = ["tree", "--locked", "-p", "node", "--edges", "normal,no-proc-macro", "--prefix", "none", "--target"];
+    let tree = run::output(run::cargo(&tree).arg(target))?;
+    let linked: BTreeSet<&str> = tree.lines().map(|line| line.trim_end_matches(" (*)")).collect();
+    let metadata =
+        run::output(&mut run::cargo(&["metadata", "--locked", "--format-version=1", "--filter-platform", target]))?;
+    let Metadata { mut packages } = serde_json::from_str(&metadata).context("what `cargo metadata` says")?;
+    packages.retain(|it| it.source.is_some() && linked.contains(format!("{} v{}", it.name, it.version).as_str()));
+    Ok(packages)
+}
+
+fn licence_files(folder: &Path, depth: u8) -> Result<Vec<PathBuf>> {
+    let mut files = Vec::new();
+    for entry in fs::read_dir(folder)? {
+        let path = entry?.path();
+        let name = path.file_name().unwrap_or_default().to_string_lossy().to_uppercase();
+        if path.is_file() && ["LICEN", "COPYING", "NOTICE"].iter().any(|start| name.starts_with(start)) {
+            files.push(path);
+        } else if path.is_dir() && depth > 0 {
+            files.extend(licence_files(&path, depth - 1)?);
+        }
+    }
+    Ok(files)
+}
+
+fn read(file: &Path) -> Result<String> {
+    let bytes = fs::read(file).with_context(|| format!("cannot read {}", file.display()))?;
+    Ok(String::from_utf8_lossy(&bytes).replace('\r', "").trim().to_owned())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn what_is_linked_in_is_named_with_its_text_and_what_only_tests_is_not() {
+        let notices = of_server("x86_64-unknown-linux-gnu").unwrap();
+        let is_named = |name: &str| notices.lines().any(|line| line.starts_with(&format!("{name} ")));
+        assert!(is_named("sled") && is_named("foca") && !is_named("proptest"));
+        for words in ["Mozilla Public License", "Jason Evans", "Guillermo Rauch"] {
+            assert!(notices.contains(words), "{words}");
+        }
+    }
+}
