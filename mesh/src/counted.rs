@@ -64,6 +64,7 @@ fn stamp() -> impl FnMut() {
         generation: 1,
         addr: ([127, 0, 0, 1], 1).into(),
         state: MemberState::Alive,
+        left: false,
     };
     let (now, room) = (clock::now(), RoomKey::new("/", "lobby"));
     let view = View { version: 1, members: vec![alone], outside: Vec::new(), table: Arc::new(Table::build(&[node])) };

@@ -33,6 +33,8 @@ pub struct Member {
     pub addr: SocketAddr,
     /// What we think of it.
     pub state: MemberState,
+    /// It is down, and was draining before: it was meant to go.
+    pub left: bool,
 }
 
 /// The cluster at one moment, as this node sees it.

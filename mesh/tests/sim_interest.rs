@@ -89,6 +89,7 @@ impl World {
             generation: 1,
             addr: ([127, 0, 0, 1], 1).into(),
             state: MemberState::Alive,
+            left: false,
         };
         let table = Arc::new(Table::build(&nodes));
         let view = View { version: 1, members: nodes.iter().map(member).collect(), outside: Vec::new(), table };

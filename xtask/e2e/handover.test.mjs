@@ -1,9 +1,10 @@
 // A node that leaves gives its slots to others first: nobody notices but by who answers.
 
 import assert from "node:assert/strict";
+import { spawnSync } from "node:child_process";
 import { after, describe, test } from "node:test";
 import { ask, closeAll, connect, done, freshRoom, join, publish, range, received } from "./lib/client.mjs";
-import { startCluster } from "./lib/cluster.mjs";
+import { starling, startCluster } from "./lib/cluster.mjs";
 import { until } from "./lib/wait.mjs";
 
 /** Rooms, so many that every node owns some, each with a first message. */
@@ -83,6 +84,20 @@ describe("three processes, one of them told to stop", () => {
     const after = async () => (await one.cluster()).members.filter(({ state }) => state === "alive");
     const spread = async () => sum(await after(), "owned") === owned;
     await until(spread, 5_000, () => `the two that are left to own all ${owned} slots`);
+  });
+
+  test("nobody is alarmed by a node that left, but by one that was killed", async () => {
+    const [one, , three] = cluster.nodes;
+    const says = async (code, words) => {
+      let said;
+      const ask = () => (said = spawnSync(starling(), ["status", "--admin", one.admin], { encoding: "utf8" }));
+      await until(() => ask().status === code && words.test(said.stdout), 20_000, () => `${words} in\n${said.stdout}${said.stderr}`);
+    };
+    await says(0, new RegExp(`^${three.name} +left `, "m"));
+    await three.start();
+    await says(0, new RegExp(`^${three.name} +alive `, "m"));
+    await three.stop("SIGKILL");
+    await says(4, new RegExp(`DEGRADED: ${three.name} is down`));
   });
 
   test("the last two: one hands over, the other has nobody to hand over to and does not wait", async () => {

@@ -161,8 +161,7 @@ impl Arena {
             let report: Value = serde_json::from_str(&text).unwrap_or_default();
             let members = report["cluster"]["members"].as_array().map_or(&[][..], Vec::as_slice);
             let alive = members.iter().filter(|member| member["state"] == "alive").count();
-            // Not the exit code: for a while it also complains of those that left.
-            if report["cluster"]["safe_to_lose_one"] != true || alive != wanted {
+            if !output.status.success() || alive != wanted {
                 return Ok(Some(format!(
                     "{} knows {alive} nodes: {} {}",
                     pod.name, output.status, report["complaints"]

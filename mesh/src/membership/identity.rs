@@ -36,7 +36,15 @@ impl Identity {
 
     /// As the gateway sees it.
     pub(crate) fn to_member(&self, state: MemberState) -> Member {
-        Member { node: self.node, name: self.name.to_string(), generation: self.generation, addr: self.addr, state }
+        let left = self.draining && state == MemberState::Down;
+        Member {
+            node: self.node,
+            name: self.name.to_string(),
+            generation: self.generation,
+            addr: self.addr,
+            state,
+            left,
+        }
     }
 
     fn rank(&self) -> (u64, u16) {

@@ -465,6 +465,7 @@ fn view_of(ids: &[NodeId]) -> View {
         generation: 1,
         addr: ([127, 0, 0, 1], 1).into(),
         state: crate::MemberState::Alive,
+        left: false,
     };
     View {
         version: 1,

@@ -35,14 +35,14 @@ function show(report) {
   const links = new Map(report.links.map((link) => [link.node, link]));
   members.replaceChildren(...report.members.map((member) => {
     const link = links.get(member.node);
-    const cells = [member.node, member.ordinal, member.state, member.connections ?? "?", member.slots,
+    const cells = [member.node, member.ordinal, member.left ? "left" : member.state, member.connections ?? "?", member.slots,
       link ? `${link.state}, ${(link.rtt_us / 1000).toFixed(1)} ms` : "this node or none"];
     const row = document.createElement("tr");
     for (const cell of cells) row.insertCell().textContent = cell;
     return row;
   }));
   const ill = [
-    ...report.members.filter((member) => member.state !== "alive").map((member) => `${member.node} is ${member.state}`),
+    ...report.members.filter(({ state, left }) => state !== "alive" && !left).map(({ node, state }) => `${node} is ${state}`),
     ...report.links.filter((link) => link.state !== "up").map((link) => `the link to ${link.node} is ${link.state}`),
     ...report.silent.map((node) => `${node} did not answer`),
   ];

@@ -58,6 +58,9 @@ pub struct MemberReport {
     pub generation: u64,
     /// How it is.
     pub state: MemberState,
+    /// It is down because it was told to go, as when a cluster is scaled down: nothing is wrong with that.
+    #[serde(default)]
+    pub left: bool,
     /// Its open connections; `None` if it did not answer.
     pub connections: Option<u64>,
     /// Slots it owns by the table of the answering node.
@@ -157,6 +160,18 @@ pub struct SeatsReport {
     pub witness: Option<String>,
 }
 
+impl MemberReport {
+    /// How it is, in the word that people are shown.
+    pub(crate) fn condition(&self) -> &'static str {
+        if self.left { "left" } else { self.state.as_str() }
+    }
+
+    /// Whether nobody has to look after it.
+    pub(crate) fn is_well(&self) -> bool {
+        self.state == MemberState::Alive || self.left
+    }
+}
+
 impl ClusterReport {
     /// Fills in from the rest of the report what it means for the loss of a node.
     pub(crate) fn judge(mut self) -> ClusterReport {
@@ -229,7 +244,7 @@ pub enum MemberState {
     Suspect,
     /// Announced its leave.
     Draining,
-    /// Given up.
+    /// Given up, or it left.
     Down,
 }
 
@@ -278,6 +293,7 @@ mod tests {
             ordinal,
             generation: 1,
             state: MemberState::Alive,
+            left: false,
             connections: Some(0),
             slots: 1365,
             address: None,

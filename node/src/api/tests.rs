@@ -21,6 +21,7 @@ impl ClusterInfo for Alone {
             ordinal: 0,
             generation: 9,
             state: MemberState::Alive,
+            left: false,
             connections: Some(3),
             slots: 4096,
             address: Some("127.0.0.1:3002".to_owned()),
@@ -199,8 +200,8 @@ async fn metrics_speak_the_format_that_was_asked_for() {
 async fn the_cluster_has_the_shape_of_the_contract() {
     let (status, body) = get(&state(true), "/api/cluster").await;
     let expected = json!({
-        "members": [{"node": "node-0", "ordinal": 0, "generation": 9, "state": "alive", "connections": 3, "slots": 4096,
-                     "address": "127.0.0.1:3002", "version": "0.1.0",
+        "members": [{"node": "node-0", "ordinal": 0, "generation": 9, "state": "alive", "left": false, "connections": 3,
+                     "slots": 4096, "address": "127.0.0.1:3002", "version": "0.1.0",
                      "open": {"owned": 2, "replica": 0, "syncing": 0, "witness": 0, "single_copy": 2}, "load": null}],
         "links": [{"node": "node-1", "rtt_us": 180, "state": "up"}],
         "view": 2, "single_copy_slots": 2, "safe_to_lose_one": false,

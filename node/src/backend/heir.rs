@@ -160,7 +160,7 @@ mod tests {
 
     fn view(generation: u64, state: MemberState) -> View {
         let addr = "127.0.0.1:1".parse().unwrap();
-        let member = Member { node: NodeId(1), name: "gw-1".to_owned(), generation, addr, state };
+        let member = Member { node: NodeId(1), name: "gw-1".to_owned(), generation, addr, state, left: false };
         View { version: 1, members: vec![], outside: vec![member], table: Arc::new(Table::build(&[NodeId(0)])) }
     }
 

@@ -1,14 +1,14 @@
 //! `starling status`: how the cluster is, in a few lines and an exit code, so that it doubles as a check.
 //!
-//! Invariants: healthy means that the asked node is ready, that every member and link it knows is well, and that a cluster
-//! which could lose a node is safe to; a reason is given for everything else.
+//! Invariants: healthy means that the asked node is ready, that every member and link it knows is well or left when it was
+//! told to, and that a cluster which could lose a node is safe to; a reason is given for everything else.
 
 use std::fmt::Write;
 
 use super::ask::{self, AskArgs, AskError};
 use super::http;
 use super::{Exit, StatusArgs, say};
-use crate::api::{ClusterReport, LinkState, MemberReport, MemberState, OpenReport};
+use crate::api::{ClusterReport, LinkState, MemberReport, OpenReport};
 
 pub(super) fn run(arguments: &StatusArgs) -> Exit {
     match ask(&arguments.ask) {
@@ -37,7 +37,7 @@ pub(super) fn complaints(ready: bool, report: &ClusterReport) -> Vec<String> {
     if !ready {
         complaints.push("the asked node is not ready".to_owned());
     }
-    for member in report.members.iter().filter(|member| member.state != MemberState::Alive) {
+    for member in report.members.iter().filter(|member| !member.is_well()) {
         complaints.push(format!("{} is {}", member.node, member.state.as_str()));
     }
     for link in report.links.iter().filter(|link| link.state != LinkState::Up) {
@@ -74,7 +74,7 @@ fn table(report: &ClusterReport, complaints: &[String]) -> String {
             out,
             "{:name$}  {:<8}  {:<7}  {:place$}  {:>13}  {:>11}  {:>5}  {:>5}  {:>7}  {:>7}  {:>7}  {link}",
             member.node,
-            member.state.as_str(),
+            member.condition(),
             member.version.as_deref().unwrap_or("?"),
             address(member),
             member.generation,
@@ -107,7 +107,7 @@ fn json(report: &ClusterReport, complaints: &[String]) -> serde_json::Value {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::api::LinkReport;
+    use crate::api::{LinkReport, MemberState};
 
     fn member(node: &str, ordinal: u16, state: MemberState) -> MemberReport {
         MemberReport {
@@ -115,6 +115,7 @@ mod tests {
             ordinal,
             generation: 1,
             state,
+            left: false,
             connections: Some(7),
             slots: 1365,
             address: Some(format!("10.0.0.{ordinal}:3002")),
@@ -157,6 +158,15 @@ mod tests {
         let two = report.judge();
         assert_eq!(complaints(true, &two), Vec::<String>::new());
         assert!(table(&two, &[]).contains("safe to lose a node: no: it takes three nodes, and 2 answer\n"));
+    }
+
+    #[test]
+    fn a_node_that_left_is_shown_and_no_complaint_unlike_one_that_was_given_up() {
+        let mut report = two();
+        report.members.push(MemberReport { left: true, ..member("node-2", 2, MemberState::Down) });
+        report.members.push(member("node-3", 3, MemberState::Down));
+        assert_eq!(complaints(true, &report), ["node-3 is down"]);
+        assert!(table(&report, &[]).contains("node-2  left  "));
     }
 
     #[test]

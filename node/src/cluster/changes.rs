@@ -45,6 +45,7 @@ mod tests {
             generation: *generation,
             addr: ([127, 0, 0, 1], 1).into(),
             state: *state,
+            left: false,
         };
         let members = members.iter().map(member).collect();
         View { version: 1, members, outside: Vec::new(), table: Arc::new(Table::build(&[])) }

@@ -208,6 +208,7 @@ mod tests {
             ordinal: index,
             generation: 1,
             state: MemberState::Alive,
+            left: false,
             connections: Some(u64::from(index) + 10),
             slots: 1365,
             address: None,

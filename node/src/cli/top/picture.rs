@@ -111,7 +111,7 @@ fn node_table(nodes: &[Row], width: u16) -> Table<'static> {
     });
     let fitting = ends.take_while(|end| *end <= width.saturating_add(1)).count().max(1);
     let rows = nodes.iter().map(|row| {
-        let well = row.state == "alive" && row.link.as_ref().is_none_or(|link| link.state == LinkState::Up);
+        let well = row.is_well && row.link.as_ref().is_none_or(|link| link.state == LinkState::Up);
         Cells::new(cells(row).into_iter().take(fitting)).style(if well { Style::new() } else { BAD })
     });
     // Names to the left, figures to the right.

@@ -67,6 +67,7 @@ pub(super) struct Total {
 pub(super) struct Row {
     pub(super) node: String,
     pub(super) state: &'static str,
+    pub(super) is_well: bool,
     pub(super) connections: Option<u64>,
     pub(super) published_per_second: Option<f64>,
     pub(super) delivered_per_second: Option<f64>,
@@ -173,7 +174,8 @@ fn row(report: &ClusterReport, member: &MemberReport, change: Option<&Change>) -
     let link = report.links.iter().find(|link| link.node == member.node);
     Row {
         node: member.node.clone(),
-        state: member.state.as_str(),
+        state: member.condition(),
+        is_well: member.is_well(),
         connections: member.connections,
         published_per_second: rate(|load| load.published),
         delivered_per_second: rate(|load| load.delivered),
@@ -241,6 +243,7 @@ pub(super) mod tests {
                 ordinal,
                 generation: 1,
                 state: MemberState::Alive,
+                left: false,
                 connections: Some(6_412 * (number + 1)),
                 slots: 1_365,
                 address: None,

@@ -195,5 +195,5 @@ impl Storm {
 
 fn member(node: usize, generation: u64, state: MemberState) -> Member {
     let node = NodeId(u16::try_from(node).unwrap());
-    Member { node, name: node.to_string(), generation, addr: ([127, 0, 0, 1], 1).into(), state }
+    Member { node, name: node.to_string(), generation, addr: ([127, 0, 0, 1], 1).into(), state, left: false }
 }
