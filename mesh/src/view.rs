@@ -33,7 +33,7 @@ pub struct Member {
     pub addr: SocketAddr,
     /// What we think of it.
     pub state: MemberState,
-    /// It is down, and was draining before: it was meant to go.
+    /// It is down, and was draining before: it had said that it would go.
     pub left: bool,
 }
 

@@ -86,14 +86,14 @@ describe("three processes, one of them told to stop", () => {
     await until(spread, 5_000, () => `the two that are left to own all ${owned} slots`);
   });
 
-  test("nobody is alarmed by a node that left, but by one that was killed", async () => {
+  test("`status` tells a node that left from one that was killed, and lets nobody stop a second of three", async () => {
     const [one, , three] = cluster.nodes;
     const says = async (code, words) => {
       let said;
       const ask = () => (said = spawnSync(starling(), ["status", "--admin", one.admin], { encoding: "utf8" }));
       await until(() => ask().status === code && words.test(said.stdout), 20_000, () => `${words} in\n${said.stdout}${said.stderr}`);
     };
-    await says(0, new RegExp(`^${three.name} +left `, "m"));
+    await says(4, new RegExp(`^${three.name} +left [^]*DEGRADED: not safe to lose a node`, "m"));
     await three.start();
     await says(0, new RegExp(`^${three.name} +alive `, "m"));
     await three.stop("SIGKILL");

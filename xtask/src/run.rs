@@ -79,6 +79,7 @@ pub(crate) fn tee(command: &mut Command) -> Result<Finished> {
 }
 
 /// A child that says nothing and gets the processor only when nobody else wants it. It ends with this value, and its children too.
+/// They are a process group for that, which Ctrl-C does not reach: start only what ends by itself.
 pub(crate) struct Background(Child);
 
 impl Background {

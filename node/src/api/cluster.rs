@@ -58,7 +58,7 @@ pub struct MemberReport {
     pub generation: u64,
     /// How it is.
     pub state: MemberState,
-    /// It is down because it was told to go, as when a cluster is scaled down: nothing is wrong with that.
+    /// It is down and had said that it would go, as when a cluster is scaled down.
     #[serde(default)]
     pub left: bool,
     /// Its open connections; `None` if it did not answer.
@@ -182,9 +182,9 @@ impl ClusterReport {
         self
     }
 
-    /// Whether the cluster has enough members that a loss could be harmless.
+    /// Whether the cluster has enough members that a loss could be harmless, or had before some left.
     pub(crate) fn could_lose_one(&self) -> bool {
-        self.copies >= 2 && self.count(MemberState::Alive) >= 3
+        self.copies >= 2 && self.members.iter().filter(|member| member.is_well()).count() >= 3
     }
 
     fn open(&self) -> impl Iterator<Item = OpenReport> {

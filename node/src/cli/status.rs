@@ -1,7 +1,7 @@
 //! `starling status`: how the cluster is, in a few lines and an exit code, so that it doubles as a check.
 //!
-//! Invariants: healthy means that the asked node is ready, that every member and link it knows is well or left when it was
-//! told to, and that a cluster which could lose a node is safe to; a reason is given for everything else.
+//! Invariants: healthy means that the asked node is ready, that every member and link it knows is well or left in order,
+//! and that a cluster which could lose a node is safe to; a reason is given for everything else.
 
 use std::fmt::Write;
 
@@ -44,7 +44,8 @@ pub(super) fn complaints(ready: bool, report: &ClusterReport) -> Vec<String> {
         complaints.push(format!("the link to {} is {}", link.node, link.state.as_str()));
     }
     complaints.extend(report.silent.iter().map(|node| format!("{node} did not answer")));
-    // One or two nodes are never safe to lose, and are as healthy as they can be.
+    // One or two nodes are never safe to lose, and are as healthy as they can be. Two of three are not: whoever restarts one node after
+    // the other must not go on.
     if let (true, Some(why)) = (complaints.is_empty() && report.could_lose_one(), &report.unsafe_because) {
         complaints.push(format!("not safe to lose a node: {why}"));
     }
@@ -167,6 +168,21 @@ mod tests {
         report.members.push(member("node-3", 3, MemberState::Down));
         assert_eq!(complaints(true, &report), ["node-3 is down"]);
         assert!(table(&report, &[]).contains("node-2  left  "));
+    }
+
+    #[test]
+    fn nodes_may_leave_as_long_as_the_others_are_safe() {
+        let of = |alive: u16| {
+            let well = |ordinal| MemberReport {
+                open: Some(OpenReport::default()),
+                ..member("a", ordinal, MemberState::Alive)
+            };
+            let left = MemberReport { left: true, open: None, ..member("b", alive, MemberState::Down) };
+            let members = (0..alive).map(well).chain([left]).collect();
+            complaints(true, &ClusterReport { members, copies: 2, ..ClusterReport::default() }.judge())
+        };
+        assert_eq!(of(3), Vec::<String>::new());
+        assert_eq!(of(2), ["not safe to lose a node: it takes three nodes, and 2 answer"]);
     }
 
     #[test]
