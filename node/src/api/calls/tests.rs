@@ -58,7 +58,8 @@ async fn every_call_is_for_its_role_and_those_above_it() {
     for call in CALLS {
         let path = call.path.replace("{room}", "a");
         assert_eq!(ask(&state, &call.method, &path, "none", String::new()).await.0, StatusCode::UNAUTHORIZED, "{path}");
-        for role in roles.into_iter().filter(|role| !role.includes(call.role)) {
+        // By the order above, and not by `Role::includes`, which is what is tested.
+        for role in roles.into_iter().take_while(|role| *role != call.role) {
             let (status, body) = ask(&state, &call.method, &path, &key(role), String::new()).await;
             assert_eq!((status, &body["code"]), (StatusCode::FORBIDDEN, &json!("forbidden")), "{path}");
         }
