@@ -5,7 +5,7 @@
 //! seeds are only read. A crash, a hang of two seconds and an allocation beyond the limits all count, and do not keep the
 //! other targets from running.
 
-use crate::{clock, run};
+use crate::{clock, counts::Count, run};
 use anyhow::{Context, Result, bail};
 use clap::Args;
 use std::path::{Path, PathBuf};
@@ -60,11 +60,12 @@ pub(crate) fn command(options: &Options) -> Result<bool> {
 }
 
 /// Checks what the compiler can: a workspace of its own is in nobody's way, so that a change elsewhere breaks it unseen.
-pub(crate) fn check() -> Command {
+pub(crate) fn compiles() -> Result<Count> {
     let manifest = run::root().join(FOLDER).join("Cargo.toml");
     let mut cargo = run::cargo(&["check", "--bins", "--manifest-path"]);
     cargo.arg(manifest).arg("--target-dir").arg(output().join("check")).env("RUSTFLAGS", "--cfg fuzzing -D warnings");
-    cargo
+    run::check(&mut cargo)?;
+    Ok(Count::ONE)
 }
 
 /// The targets are the files of their folder.

@@ -4,11 +4,9 @@
 //! and kept whole, so that a count can be read from it afterwards.
 
 use anyhow::{Context, Result, bail};
-use rustix::process::{Pid, Signal, kill_process_group};
 use std::io::{BufRead, BufReader};
-use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
-use std::process::{Child, Command, Stdio};
+use std::process::{Command, Stdio};
 
 /// The root of the repository, as cargo says when it runs us: a target folder shared by two clones may hold a program that
 /// was built in the other one.
@@ -78,34 +76,6 @@ pub(crate) fn tee(command: &mut Command) -> Result<Finished> {
     Ok(Finished { success: status.success(), output })
 }
 
-/// A child that says nothing and gets the processor only when nobody else wants it. It ends with this value, and its children too.
-/// They are a process group for that, which Ctrl-C does not reach: start only what ends by itself.
-pub(crate) struct Background(Child);
-
-impl Background {
-    /// Starts the program of `like` with its arguments and environment.
-    pub(crate) fn start(like: &Command) -> Result<Background> {
-        let mut nice = command("nice");
-        nice.args(["-n", "19"]).arg(like.get_program()).args(like.get_args());
-        for (name, value) in like.get_envs() {
-            match value {
-                Some(value) => nice.env(name, value),
-                None => nice.env_remove(name),
-            };
-        }
-        nice.stdout(Stdio::null()).stderr(Stdio::null()).process_group(0);
-        Ok(Background(nice.spawn().with_context(|| format!("cannot start {}", shown(&nice)))?))
-    }
-}
-
-impl Drop for Background {
-    fn drop(&mut self) {
-        // It may have ended by itself.
-        let _ = kill_process_group(Pid::from_child(&self.0), Signal::TERM);
-        let _ = self.0.wait();
-    }
-}
-
 /// Standard output of a child that must succeed.
 pub(crate) fn output(command: &mut Command) -> Result<String> {
     let output =
@@ -167,20 +137,6 @@ mod tests {
         let finished = tee(command("sh").args(["-c", "echo one; echo two >&2; echo three; exit 3"])).unwrap();
         assert_eq!(finished.output, "one\ntwo\nthree\n");
         assert!(!finished.success);
-    }
-
-    #[test]
-    fn a_child_in_the_background_has_its_environment_gives_way_and_ends_with_its_value() {
-        let folder = tempfile::tempdir().unwrap();
-        let told = folder.path().join("told");
-        check(command("mkfifo").arg(&told)).unwrap();
-        let child = Background::start(
-            command("sh").args(["-c", "exec >\"$TOLD\"; sleep 1000 & nice; wait"]).env("TOLD", &told),
-        );
-        let mut lines = BufReader::new(std::fs::File::open(&told).unwrap()).lines();
-        assert_eq!(lines.next().unwrap().unwrap(), "19");
-        drop(child.unwrap());
-        assert!(lines.next().is_none(), "the end comes when the child's child has let go, too");
     }
 
     #[test]

@@ -5,7 +5,7 @@
 //! try and is told as flaky then, a step that judges a history (`chaos`) never: what was lost once is lost.
 
 use crate::counts::{self, Count};
-use crate::run::{Background, Finished};
+use crate::run::Finished;
 use crate::{chaos, clock, docs, fuzz, install, instructions, kube, run, tidy};
 use anyhow::{Context, Result, bail};
 use std::path::PathBuf;
@@ -21,6 +21,8 @@ struct Step {
 const STEPS: [Step; 17] = [
     Step { name: "install", shows: "what is missing is installed", run: installed },
     Step { name: "fmt", shows: "the sources are formatted", run: fmt },
+    Step { name: "clippy", shows: "no lint warns", run: clippy },
+    Step { name: "fuzz-check", shows: "the fuzz targets compile, which no other step does", run: fuzz::compiles },
     Step { name: "tidy", shows: "the house rules hold", run: tidied },
     Step { name: "deny", shows: "licences, sources and bans of the dependency tree", run: deny },
     Step { name: "nextest", shows: "unit and integration tests of all crates", run: nextest },
@@ -28,12 +30,6 @@ const STEPS: [Step; 17] = [
     Step { name: "doctest", shows: "examples in the documentation of the code", run: doctest },
     Step { name: "build", shows: "the binaries that the next steps start", run: build },
     Step { name: "e2e-js", shows: "the official JavaScript client on one and on three processes", run: e2e_js },
-    Step { name: "clippy", shows: "no lint warns", run: || succeeds(clippy()) },
-    Step {
-        name: "fuzz-check",
-        shows: "the fuzz targets compile, which no other step does",
-        run: || succeeds(fuzz::check()),
-    },
     Step { name: "client", shows: "rooms of the client helper forget nothing, also in React", run: client },
     Step { name: "e2e-python", shows: "python-socketio on one and on three processes", run: e2e_python },
     Step {
@@ -64,9 +60,6 @@ pub(crate) fn test(only: &[String], list: bool) -> Result<bool> {
     }
     let chosen = STEPS.iter().filter(|step| only.is_empty() || only.iter().any(|name| name == step.name));
     let start = clock::now();
-    // These two compile for minutes, and the suites before them mostly wait. Cargo remembers, so that their steps only have to tell.
-    let ahead = if only.is_empty() { vec![clippy(), fuzz::check()] } else { Vec::new() };
-    let _ahead = ahead.iter().map(Background::start).collect::<Result<Vec<_>>>()?;
     let (total, failure) = run_all(chosen);
     if let Some((step, error)) = &failure {
         println!("\nstep `{step}` failed: {error:#}\nagain alone: cargo xtask test --only {step}");
@@ -116,15 +109,9 @@ fn fmt() -> Result<Count> {
     Ok(Count::ONE)
 }
 
-/// In a folder of its own, because one cargo at a time works in a folder.
-fn clippy() -> Command {
-    let mut clippy = run::cargo(&["clippy", "--locked", "--workspace", "--all-targets", "--", "-D", "warnings"]);
-    clippy.env("CARGO_TARGET_DIR", run::target().join("clippy"));
-    clippy
-}
-
-fn succeeds(mut command: Command) -> Result<Count> {
-    run::check(&mut command)?;
+fn clippy() -> Result<Count> {
+    let arguments = ["clippy", "--locked", "--workspace", "--all-targets", "--", "-D", "warnings"];
+    run::check(&mut run::cargo(&arguments))?;
     Ok(Count::ONE)
 }
 
