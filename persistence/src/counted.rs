@@ -1,28 +1,27 @@
 //! The call of the store whose instructions `cargo xtask instructions` counts and which `cargo xtask micro` times.
 
-use std::time::Duration;
+use std::{sync::Arc, time::Duration};
 
 use bytes::Bytes;
 
-use crate::{Record, disk::Disk, memory::MemoryEngine, pending::Pending, retention::Policy};
+use crate::{Record, budget::Budget, memory::Memory, opening::Opener, write::Write};
 
 /// Records that become durable together.
 const COMMIT: u64 = 100;
 
 fn commit_a_hundred() -> impl FnMut() {
-    let mut disk =
-        Disk::load(Box::new(MemoryEngine::default()), Policy::new(Duration::from_secs(600), 1 << 30)).unwrap();
-    let mut pending = Pending::default();
+    let budget = Budget::new(Duration::from_secs(600), 1 << 30);
+    let (disk, _) = Opener::new(Box::new(Memory::default()), budget, Arc::default()).open(1_000_000).unwrap();
     let body = Bytes::from_static(&[b'x'; 200]);
     let mut call = 0;
     move || {
         call += 1;
-        for n in 1..=COMMIT {
+        let write = |n| {
             let room = Bytes::from(format!("/\0room-{}", n % 10));
-            pending.push(Record { slot: 7, room, n: call * COMMIT + n, time_ms: 1_000_000, body: body.clone() });
-        }
-        disk.commit(&pending, 1_000_000).unwrap();
-        assert!(std::mem::take(&mut pending).cost() > 0);
+            Write::Record(Record { slot: 7, room, n: call * COMMIT + n, time_ms: 1_000_000, body: body.clone() })
+        };
+        disk.append(&(1..=COMMIT).map(write).collect::<Vec<_>>(), 1_000_000, |_| ()).unwrap();
+        assert_eq!(disk.sync(|| ()).unwrap().1, call + 1);
     }
 }
 

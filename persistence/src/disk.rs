@@ -1,341 +1,288 @@
-//! An open engine and what is known about its content: load, commits, retention.
+//! An open store: a volume and its index, with the operations that keep the two in step.
 //!
 //! Invariants:
-//! - The index is rebuilt by a scan that verifies every checksum and that no block is missing between two that are there,
-//!   so damage is found when the store is opened and not months later. Blocks after the last sync may be missing: that is
-//!   what a kill looks like.
-//! - A bucket is dropped only after it is durable how far retention went: after a kill the store may keep too much, never
-//!   claim too much.
-//! - After any error but a full disk this value is only dropped; what was pending is written again to the next one.
+//! - The index is never locked during I/O, so a slow disk delays only the thread that uses it.
+//! - Bodies are written before their frame, and a frame before the index learns of it.
+//! - A checkpoint is saved only after everything it refers to is synced, and a segment is deleted only after a checkpoint
+//!   without it is saved.
+//! - After any error the disk is abandoned, and a new one is loaded from the files.
 
 use std::{
-    collections::BTreeMap,
-    ops::ControlFlow,
+    collections::{BTreeMap, BTreeSet},
+    ops::Range,
     sync::{
-        Arc, Mutex,
-        mpsc::{self, RecvTimeoutError},
+        Arc, Mutex, MutexGuard,
+        atomic::{AtomicU64, Ordering::Relaxed},
     },
-    thread,
-    time::Duration,
 };
 
 use bytes::Bytes;
 
 use crate::{
-    block,
-    engine::HistoryStore,
-    error::EngineError,
-    index::{ENTRY_BYTES, Entry, Index},
-    journal::{self, Journal},
-    key::BlockId,
-    ledger::Ledger,
-    pending::Pending,
-    retention::{Bucket, Policy},
-    section::Outline,
+    budget::{Budget, Space},
+    checkpoint::{Checkpoint, Run},
+    error::Fault,
+    frame::{self, FileId, Header, Item},
+    index::{Age, End, Index, Place},
+    signal::lock,
+    volume::Volume,
+    watchdog::Watchdog,
+    write::{self, Write},
 };
 
-/// How long a failed engine may take to close its files before the thread goes on without it.
-const DISCARD_TIMEOUT: Duration = Duration::from_secs(2);
+/// The most that one call writes, so that a large record needs no second copy and shows progress.
+const WRITE_BYTES: usize = 2 * 1024 * 1024;
+/// A checkpoint is due after this much of the log. It bounds what an open after a crash has to verify.
+const CHECKPOINT_BYTES: u64 = 64 * 1024 * 1024;
 
-/// What is known of one bucket.
-#[derive(Debug)]
-struct Contents {
-    bucket: Bucket,
-    last: BlockId,
-    bytes: u64,
-    /// Slot to its highest number here.
-    highest: BTreeMap<u16, u64>,
+/// What has been written since the last sync.
+#[derive(Debug, Default)]
+struct Unsynced {
+    files: BTreeSet<FileId>,
+    has_new_files: bool,
 }
 
-/// The store behind the thread.
+/// A volume and its index.
 pub(crate) struct Disk {
-    store: Box<dyn HistoryStore>,
-    policy: Policy,
-    contents: Vec<Contents>,
-    index: Index,
-    ledger: Ledger,
-    heads: BTreeMap<u16, u64>,
-    last: BlockId,
-    journal: Option<Arc<Mutex<Journal>>>,
-    /// What was found in it.
-    left: Vec<journal::Entry>,
+    volume: Arc<dyn Volume>,
+    watchdog: Watchdog,
+    budget: Budget,
+    index: Mutex<Index>,
+    /// Locked after `index`.
+    unsynced: Mutex<Unsynced>,
+    /// Held during a sync, so that a second one does not return before the files of the first are durable.
+    syncing: Mutex<()>,
+    saved: Mutex<Arc<Checkpoint>>,
+    /// Bytes that compaction has copied since the last checkpoint.
+    copied: AtomicU64,
+    /// Bytes that were appended since the last checkpoint.
+    appended: AtomicU64,
 }
 
 impl Disk {
-    /// Reads and verifies everything.
-    pub(crate) fn load(store: Box<dyn HistoryStore>, policy: Policy) -> Result<Disk, EngineError> {
-        let ledger = Ledger::read(store.as_ref())?;
-        let (heads, last) = (ledger.trimmed.clone(), ledger.dropped);
-        let (contents, index) = (Vec::new(), Index::default());
-        let journal = store.dir().map(Journal::open).transpose().map_err(EngineError::Environment)?;
-        let (journal, left) = journal.map(|(journal, left)| (Arc::new(Mutex::new(journal)), left)).unzip();
-        let left = left.unwrap_or_default();
-        let mut disk = Disk { store, policy, contents, index, ledger, heads, last, journal, left };
-        let mut before: Option<BlockId> = None;
-        for bucket in disk.store.buckets()? {
-            before = disk.load_bucket(bucket, before)?;
-        }
-        disk.index.drop_through(disk.ledger.dropped);
-        for (slot, n) in disk.contents.iter().flat_map(|contents| &contents.highest) {
-            raise(&mut disk.heads, *slot, *n);
-        }
-        if disk.last < disk.store.last_synced() {
-            return Err(EngineError::Damaged(format!("the blocks after {} are missing", disk.last.0)));
-        }
-        Ok(disk)
+    /// `index` is what `saved` and the frames after it describe.
+    pub(crate) fn new(
+        volume: Arc<dyn Volume>,
+        watchdog: Watchdog,
+        budget: Budget,
+        saved: Arc<Checkpoint>,
+        index: Index,
+    ) -> Disk {
+        let replayed = index
+            .segments()
+            .iter()
+            .filter(|(id, it)| saved.segments.get(id).is_none_or(|listed| listed.log_len != it.state().log_len));
+        let files: BTreeSet<_> = replayed.flat_map(|(id, _)| FileId::both(id)).collect();
+        let unsynced = Mutex::new(Unsynced { has_new_files: !files.is_empty(), files });
+        let (index, saved, syncing, copied) = (index.into(), saved.into(), Mutex::default(), AtomicU64::new(0));
+        Disk { volume, watchdog, budget, index, unsynced, syncing, saved, copied, appended: AtomicU64::new(0) }
     }
 
-    /// Takes a bucket into the index; `before` is the last block of the one before.
-    fn load_bucket(&mut self, bucket: Bucket, mut before: Option<BlockId>) -> Result<Option<BlockId>, EngineError> {
-        let mut contents = Contents { bucket, last: self.last, bytes: 0, highest: BTreeMap::new() };
-        let (index, dropped) = (&mut self.index, self.ledger.dropped);
-        self.store.scan(bucket, BlockId::default(), &mut |id, value| {
-            let follows = before.map_or(id <= dropped.next(), |before| id == before.next());
-            if !follows {
-                return Err(EngineError::Damaged(format!("a block before {} is missing", id.0)));
+    pub(crate) fn budget(&self) -> &Budget {
+        &self.budget
+    }
+
+    pub(crate) fn watchdog(&self) -> &Watchdog {
+        &self.watchdog
+    }
+
+    pub(crate) fn index(&self) -> Result<MutexGuard<'_, Index>, Fault> {
+        let index = lock(&self.index);
+        self.watchdog.check().map(|()| index)
+    }
+
+    /// Stops all further use, and returns the index and the last checkpoint.
+    pub(crate) fn abandon(&self) -> (Index, Arc<Checkpoint>) {
+        self.watchdog.fence();
+        let index = std::mem::take(&mut *lock(&self.index));
+        (index, Arc::clone(&lock(&self.saved)))
+    }
+
+    pub(crate) fn space(&self) -> Result<Space, Fault> {
+        Ok(self.budget.space(&*self.index()?, self.volume.overhead(), self.copied.load(Relaxed)))
+    }
+
+    /// The size of all files; `None` in memory.
+    pub(crate) fn file_bytes(&self) -> Result<Option<u64>, Fault> {
+        let segments = self.index()?.segments().totals().bytes;
+        Ok(self.volume.overhead().map(|other| segments + other.fixed + other.catalog + other.quarantined))
+    }
+
+    pub(crate) fn free_bytes(&self) -> Result<u64, Fault> {
+        self.watchdog.run_steps("check of the free space", |_| self.volume.free_bytes())
+    }
+
+    pub(crate) fn is_checkpoint_due(&self) -> bool {
+        self.appended.load(Relaxed) >= CHECKPOINT_BYTES
+    }
+
+    pub(crate) fn has_quarantine(&self) -> bool {
+        self.volume.overhead().is_some_and(|overhead| overhead.quarantined > 0)
+    }
+
+    pub(crate) fn delete_quarantine(&self) {
+        self.volume.delete_quarantine();
+    }
+
+    pub(crate) fn read(&self, file: FileId, ranges: &[Range<u64>]) -> Result<Vec<Bytes>, Fault> {
+        self.watchdog.run("read", || self.volume.read(file, ranges))
+    }
+
+    /// Reads the checksum and body of each record, opening each file once. Nothing is verified.
+    pub(crate) fn read_stored(&self, records: &[(Header<'_>, Place)]) -> Result<Vec<Bytes>, Fault> {
+        let mut by_segment: BTreeMap<u64, (Vec<usize>, Vec<_>)> = BTreeMap::new();
+        for (at, (header, place)) in records.iter().enumerate() {
+            let (positions, ranges) = by_segment.entry(place.segment).or_default();
+            positions.push(at);
+            ranges.push(place.offset..place.offset + header.stored_len());
+        }
+        let mut stored = vec![Bytes::new(); records.len()];
+        for (segment, (positions, ranges)) in by_segment {
+            for (at, bytes) in positions.into_iter().zip(self.read(FileId::Bodies(segment), &ranges)?) {
+                stored[at] = bytes;
             }
-            block::check(id, value, &mut |place, outline| {
-                let room = block::room(value, place, outline);
-                contents.note(outline, index_section(index, id, room, place, outline));
-            })
-            .map_err(|damage| EngineError::Damaged(format!("block {}: {damage}", id.0)))?;
-            contents.bytes += size(value.len());
-            before = Some(id);
-            Ok(ControlFlow::Continue(()))
-        })?;
-        contents.last = before.unwrap_or(contents.last);
-        self.last = self.last.max(contents.last);
-        self.contents.push(contents);
-        Ok(before)
-    }
-
-    /// Whether the last stop was clean and every block from before it is there.
-    fn is_clean(&self) -> bool {
-        self.ledger.clean == Some(self.last)
-    }
-
-    /// Begins a generation, above every one before and at least `floor`, and makes that durable.
-    pub(crate) fn begin(&mut self, floor: u64) -> Result<Begun, EngineError> {
-        let clean = self.is_clean();
-        let generation = self.ledger.generation.saturating_add(1).max(floor);
-        self.store.check_room()?;
-        self.recover()?;
-        let meta = self.ledger.begin(generation, self.store.as_mut())?;
-        self.store.sync()?;
-        Ok(Begun { generation, clean, meta })
-    }
-
-    /// Takes over what a lost disk had promised: this one is empty, or older than it.
-    pub(crate) fn adopt(&mut self, lost: &Ledger) -> Result<(), EngineError> {
-        self.recover()?;
-        let store = self.store.as_mut();
-        self.ledger.begin(lost.generation.max(self.ledger.generation), store)?;
-        for (slot, n) in &lost.trimmed {
-            self.ledger.put_trimmed(*slot, *n, store)?;
-            raise(&mut self.heads, *slot, *n);
         }
-        for (slot, value) in &lost.meta {
-            self.ledger.put_meta(*slot, value, store)?;
+        Ok(stored)
+    }
+
+    /// Writes one frame, without a sync. `applied` runs while the index is still locked, so that a reader finds each write
+    /// either in the queue or in the index.
+    pub(crate) fn append(&self, writes: &[Write], now_ms: u64, applied: impl FnOnce(&Index)) -> Result<(), Fault> {
+        let items: Vec<Item<'_>> = writes.iter().map(Write::item).collect();
+        let (end, number) = {
+            let mut index = self.index()?;
+            let (number, segments) = (index.next_frame(), index.segments_mut());
+            let size: u64 = items.iter().map(Item::size).sum();
+            self.appended.fetch_add(size, Relaxed);
+            let bytes_max = self.budget.segment_bytes(segments.totals().bytes).saturating_sub(size);
+            let id = segments.pin_head(bytes_max, self.budget.segment_age_ms(), now_ms);
+            (segments.end(id), number)
+        };
+        let records = writes.iter().filter_map(|write| if let Write::Record(it) = write { Some(it) } else { None });
+        let bodies: Vec<_> = records.map(|it| (write::header(it).checksum(&it.body), &it.body[..])).collect();
+        let frame = frame::encode(number, &items);
+        self.write(end, bodies.iter().flat_map(|(checksum, body)| [&checksum[..], body]), &frame)?;
+
+        let mut index = self.index()?;
+        index.apply(end.segment, frame.len() as u64, &items);
+        index.segments_mut().unpin(end.segment);
+        let mut unsynced = lock(&self.unsynced);
+        unsynced.has_new_files |= end.log_len == 0;
+        unsynced.files.insert(FileId::Log(end.segment));
+        unsynced.files.extend((!bodies.is_empty()).then_some(FileId::Bodies(end.segment)));
+        applied(&index);
+        Ok(())
+    }
+
+    /// Writes a frame of records that compaction copies. They count against its reserve until the next checkpoint.
+    pub(crate) fn write_copies(&self, end: End, stored: &[Bytes], frame: &[u8]) -> Result<(), Fault> {
+        self.copied.fetch_add((frame.len() + stored.iter().map(Bytes::len).sum::<usize>()) as u64, Relaxed);
+        self.write(end, stored.iter().map(|stored| &stored[..]), frame)
+    }
+
+    /// Syncs the files of a segment that compaction wrote.
+    pub(crate) fn sync_copies(&self, segment: u64) -> Result<(), Fault> {
+        self.sync_files(FileId::both(segment), true)
+    }
+
+    /// Makes all frames durable that were applied when `observe` ran. Returns its result and the next frame number then.
+    pub(crate) fn sync<T>(&self, observe: impl FnOnce() -> T) -> Result<(T, u64), Fault> {
+        let _syncing = lock(&self.syncing);
+        let (unsynced, position) = {
+            let index = self.index()?;
+            let unsynced = std::mem::take(&mut *lock(&self.unsynced));
+            (unsynced, (observe(), index.next_frame()))
+        };
+        let synced = self.sync_files(unsynced.files, unsynced.has_new_files);
+        // The files are no longer marked, so a later sync must not succeed in place of this one.
+        synced.inspect_err(|_| self.watchdog.fence()).map(|()| position)
+    }
+
+    /// Saves a checkpoint unless nothing changed, and deletes the segments that it does not need. Returns their count.
+    /// `sync` must call [`Disk::sync`]. Only one thread may save checkpoints.
+    pub(crate) fn checkpoint(&self, run: Run, sync: impl FnOnce() -> Result<(), Fault>) -> Result<usize, Fault> {
+        self.appended.store(0, Relaxed);
+        let (checkpoint, obsolete) = self.index()?.checkpoint(run);
+        if checkpoint != **lock(&self.saved) {
+            sync()?;
+            self.save(checkpoint)?;
         }
-        self.store.sync()
+        for id in &obsolete {
+            FileId::both(*id).into_iter().try_for_each(|file| self.truncate(file, None))?;
+            self.index()?.segments_mut().remove(*id);
+        }
+        self.copied.store(0, Relaxed);
+        Ok(obsolete.len())
     }
 
-    /// What would have to be said if everything on this disk were lost now.
-    pub(crate) fn ledger_of_loss(&self) -> Ledger {
-        Ledger { trimmed: self.heads.clone(), dropped: BlockId::default(), ..self.ledger.clone() }
-    }
-
-    /// One group commit: everything pending, then one sync. After [`EngineError::Full`] nothing was written and this value
-    /// is still good.
-    pub(crate) fn commit(&mut self, pending: &Pending, now_ms: u64) -> Result<(), EngineError> {
-        self.store.check_room()?;
-        for sections in block::in_blocks(pending.sections()) {
-            let id = self.last.next();
-            let block::Encoded { value, places } = block::encode(id, &sections);
-            let contents = self.current(now_ms);
-            contents.bytes += size(value.len());
-            contents.last = id;
-            let bucket = contents.bucket;
-            for (section, place) in sections.iter().zip(places) {
-                let outline = Outline::of(section);
-                let kept = index_section(&mut self.index, id, section.room(), place, &outline);
-                if let Some(contents) = self.contents.last_mut() {
-                    contents.note(&outline, kept);
-                }
+    /// Saves the first checkpoint of a session, and removes what a crash or a failure left outside it.
+    pub(crate) fn begin(&self, run: Run) -> Result<(), Fault> {
+        self.sync(|| ())?;
+        let (checkpoint, obsolete) = self.index()?.checkpoint(run);
+        self.save(checkpoint)?;
+        let mut index = self.index()?;
+        obsolete.into_iter().for_each(|id| index.segments_mut().remove(id));
+        drop(index);
+        let saved = Arc::clone(&lock(&self.saved));
+        for (file, len) in self.watchdog.run("listing of the files", || self.volume.list())? {
+            let needed = saved.file_len(file);
+            if needed != Some(len) {
+                self.truncate(file, needed)?;
             }
-            self.store.put_block(bucket, id, &value)?;
-            self.last = id;
-        }
-        for (slot, value) in pending.meta() {
-            self.ledger.put_meta(*slot, value, self.store.as_mut())?;
-        }
-        self.store.sync()?;
-        for section in pending.sections() {
-            raise(&mut self.heads, section.slot(), section.last_n());
         }
         Ok(())
     }
 
-    /// The bucket that takes the next block.
-    fn current(&mut self, now_ms: u64) -> &mut Contents {
-        let newest = self.contents.last().map(|contents| (contents.bucket, contents.bytes));
-        let bucket = self.policy.current(newest, now_ms);
-        if newest.map(|(bucket, _)| bucket) != Some(bucket) {
-            self.contents.push(Contents { bucket, last: self.last, bytes: 0, highest: BTreeMap::new() });
+    /// Fails if a file of the last checkpoint is missing or too short. Only the thread that saves checkpoints may call it.
+    pub(crate) fn check_files(&self) -> Result<(), Fault> {
+        let saved = Arc::clone(&lock(&self.saved));
+        saved.check_files(&self.watchdog.run_steps("listing of the files", |_| Ok(self.volume.list()?))?)
+    }
+
+    /// Removes the records up to `cutoff` from the index, and returns their count.
+    pub(crate) fn trim(&self, cutoff: Age, now_ms: u64) -> Result<usize, Fault> {
+        let slots = self.index()?.slots().len();
+        (0..slots).map(|slot| Ok(self.index()?.trim(slot, cutoff, now_ms))).sum()
+    }
+
+    pub(crate) fn expire(&self, now_ms: u64) -> Result<(), Fault> {
+        self.budget.expired_ms(now_ms).map_or(Ok(()), |time_ms| self.trim((time_ms, u64::MAX), now_ms).map(drop))
+    }
+
+    fn save(&self, checkpoint: Checkpoint) -> Result<(), Fault> {
+        self.watchdog.run_steps("checkpoint", |progress| self.volume.save(&checkpoint, progress))?;
+        *lock(&self.saved) = Arc::new(checkpoint);
+        Ok(())
+    }
+
+    fn write<'a>(&self, end: End, bodies: impl Iterator<Item = &'a [u8]>, frame: &[u8]) -> Result<(), Fault> {
+        let write = |file, offset, bytes: &[u8]| self.watchdog.run("write", || self.volume.write(file, offset, bytes));
+        let (mut offset, mut buffer) = (end.bodies_len, Vec::new());
+        for part in bodies.flat_map(|part| part.chunks(WRITE_BYTES)) {
+            if buffer.len() + part.len() > WRITE_BYTES {
+                write(FileId::Bodies(end.segment), offset, &buffer)?;
+                offset += buffer.len() as u64;
+                buffer.clear();
+            }
+            buffer.extend_from_slice(part);
         }
-        let at = self.contents.len() - 1;
-        &mut self.contents[at]
-    }
-
-    /// Writes the clean marker; nothing may be written after it.
-    pub(crate) fn finish(&mut self) -> Result<(), EngineError> {
-        self.ledger.clean = Some(self.last);
-        self.ledger.write_named(self.store.as_mut())?;
-        self.store.sync()
-    }
-
-    /// Drops what is too old or too much; returns how many buckets went.
-    pub(crate) fn retain(&mut self, now_ms: u64) -> Result<usize, EngineError> {
-        let sizes: Vec<_> = self.contents.iter().map(|contents| (contents.bucket, contents.bytes)).collect();
-        let count = self.policy.expired(&sizes, now_ms);
-        let Some(last) = self.contents[..count].last().map(|contents| contents.last) else { return Ok(0) };
-        for (slot, n) in self.contents[..count].iter().flat_map(|contents| &contents.highest) {
-            self.ledger.put_trimmed(*slot, *n, self.store.as_mut())?;
+        if !buffer.is_empty() {
+            write(FileId::Bodies(end.segment), offset, &buffer)?;
         }
-        self.ledger.dropped = last;
-        self.ledger.write_named(self.store.as_mut())?;
-        self.store.sync()?;
-        self.index.drop_through(last);
-        for contents in self.contents.drain(..count) {
-            self.store.drop_bucket(contents.bucket)?;
+        write(FileId::Log(end.segment), end.log_len, frame)
+    }
+
+    fn sync_files(&self, files: impl IntoIterator<Item = FileId>, names: bool) -> Result<(), Fault> {
+        for file in files {
+            // A segment that holds only markers and forgets has no file of bodies.
+            if file == FileId::Log(file.segment()) || self.index()?.segments().end(file.segment()).bodies_len > 0 {
+                self.watchdog.run("sync", || self.volume.sync(Some(file)))?;
+            }
         }
-        self.store.sync()?;
-        Ok(count)
+        if names { self.watchdog.run("sync", || self.volume.sync(None)) } else { Ok(()) }
     }
 
-    /// More is live than may be: [`Disk::retain`] is due at once.
-    pub(crate) fn is_over_budget(&self) -> bool {
-        self.live_bytes() > self.policy.max_bytes()
-    }
-
-    /// How often to call [`Disk::retain`].
-    pub(crate) fn retain_interval(&self) -> Duration {
-        self.policy.interval()
-    }
-
-    /// Lets go of an engine that failed. Its end may panic or never come, so a helper thread takes it; this waits a
-    /// moment for the files to be free again.
-    pub(crate) fn discard(self) {
-        let (ended, end) = mpsc::sync_channel::<()>(1);
-        let helper = thread::Builder::new().name("store-discard".to_owned()).spawn(move || {
-            drop(self);
-            drop(ended);
-        });
-        if helper.is_err() || end.recv_timeout(DISCARD_TIMEOUT) == Err(RecvTimeoutError::Timeout) {
-            tracing::warn!("the failed engine does not let go of its files; they will be copied");
-        }
-    }
-
-    /// Slot to the highest number it ever durably held.
-    pub(crate) fn heads(&self) -> &BTreeMap<u16, u64> {
-        &self.heads
-    }
-
-    /// Whether this is the disk of that generation, in the middle of its life.
-    pub(crate) fn is_of(&self, generation: u64) -> bool {
-        self.ledger.generation == generation && self.ledger.clean.is_none()
-    }
-
-    /// Whether a slot ends before its head in `heads`.
-    pub(crate) fn is_behind(&self, heads: &BTreeMap<u16, u64>) -> bool {
-        heads.iter().any(|(slot, n)| self.heads.get(slot).copied().unwrap_or(0) < *n)
-    }
-
-    pub(crate) fn generation(&self) -> u64 {
-        self.ledger.generation
-    }
-
-    pub(crate) fn live_bytes(&self) -> u64 {
-        self.contents.iter().map(|contents| contents.bytes).sum()
-    }
-
-    pub(crate) fn disk_bytes(&self) -> u64 {
-        self.store.disk_bytes()
-    }
-
-    pub(crate) fn free_bytes(&self) -> u64 {
-        self.store.free_bytes()
-    }
-
-    pub(crate) fn store(&self) -> &dyn HistoryStore {
-        self.store.as_ref()
-    }
-
-    pub(crate) fn index(&self) -> &Index {
-        &self.index
-    }
-
-    /// The highest number of `slot` that may be gone.
-    pub(crate) fn trimmed_through(&self, slot: u16) -> u64 {
-        self.ledger.trimmed.get(&slot).copied().unwrap_or(0)
-    }
-
-    pub(crate) fn last_block(&self) -> BlockId {
-        self.last
-    }
-
-    /// The bucket that holds a block of the index.
-    pub(crate) fn bucket_of(&self, id: BlockId) -> Bucket {
-        let at = self.contents.partition_point(|contents| contents.last < id);
-        self.contents.get(at).map_or(Bucket { id: 0, begun_ms: 0 }, |contents| contents.bucket)
-    }
-
-    /// The buckets that hold blocks after this one.
-    pub(crate) fn buckets_after(&self, id: BlockId) -> impl Iterator<Item = Bucket> {
-        self.contents.iter().filter(move |contents| contents.last > id).map(|contents| contents.bucket)
+    fn truncate(&self, file: FileId, len: Option<u64>) -> Result<(), Fault> {
+        self.watchdog.run("deletion", || self.volume.truncate(file, len))
     }
 }
-
-/// What a generation begins with.
-#[derive(Debug)]
-pub(crate) struct Begun {
-    pub(crate) generation: u64,
-    pub(crate) clean: bool,
-    pub(crate) meta: BTreeMap<u16, Bytes>,
-}
-
-impl Contents {
-    /// Counts a section in.
-    fn note(&mut self, outline: &Outline, index_bytes: u64) {
-        raise(&mut self.highest, outline.slot, outline.last_n);
-        self.bytes += index_bytes;
-    }
-}
-
-/// Takes a section into the index, or lets a mark do its work; the memory that costs.
-fn index_section(index: &mut Index, block: BlockId, room: &[u8], place: u32, outline: &Outline) -> u64 {
-    if outline.count == 0 {
-        if room.is_empty() {
-            index.forget_slot(outline.slot);
-        } else {
-            index.forget(outline.slot, room);
-        }
-        return 0;
-    }
-    let entry = Entry { block, first_n: outline.first_n, place, count: outline.count };
-    index.add(outline.slot, room, entry, outline.last_n);
-    ENTRY_BYTES
-}
-
-fn raise(numbers: &mut BTreeMap<u16, u64>, slot: u16, n: u64) {
-    let number = numbers.entry(slot).or_default();
-    *number = n.max(*number);
-}
-
-fn size(len: usize) -> u64 {
-    u64::try_from(len).unwrap_or(u64::MAX)
-}
-
-mod recovery;
-#[cfg(test)]
-mod tests;

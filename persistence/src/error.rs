@@ -1,6 +1,6 @@
 //! What can go wrong, one enum per verb; each variant says what happened to state and what the caller may do.
 //!
-//! Invariant: a refused verb changed nothing. Errors of the engine never leave the crate: the supervisor turns them into
+//! Invariant: a refused verb changed nothing. Faults of the disk never leave the crate: the supervisor turns them into
 //! a status and a reopen.
 
 use std::{io, path::PathBuf, sync::Arc};
@@ -45,7 +45,8 @@ pub enum AppendError {
     /// The disk is slower than the writers, or away. Try again later, or go on without the disk.
     #[error("the store's queue is full")]
     QueueFull,
-    /// A record has a room key over [`crate::ROOM_BYTES_MAX`] or could not fit into an empty queue: never retry.
+    /// A record has a room key over [`crate::ROOM_BYTES_MAX`] or could not fit into an empty queue, or a marker is
+    /// over [`crate::MARKER_BYTES_MAX`]: never retry.
     #[error("a record is larger than the store accepts")]
     TooLarge,
     /// A room key is empty: never retry.
@@ -81,10 +82,10 @@ pub enum CloseError {
     Unwritten {
         /// Accepted, not durable.
         records: usize,
-        /// What the engine said.
+        /// Why the disk could not be used.
         reason: Arc<str>,
     },
-    /// The thread did not finish in time and may still be writing. The process may exit.
+    /// The disk made no progress for ten seconds, and a write may still be in progress. The process may exit.
     #[error("the store did not finish within its time limit")]
     TimedOut,
     /// It was closed before; nothing was done.
@@ -92,39 +93,34 @@ pub enum CloseError {
     AlreadyClosed,
 }
 
-/// What an engine says. `Damaged`, `Panicked` and `TimedOut` mean that the files cannot be trusted.
+/// Why the files cannot be used, for now or for good.
 #[derive(Debug, thiserror::Error)]
-pub(crate) enum EngineError {
-    /// The system refused (full disk, permission): the files are as good as before, this handle is not.
+pub(crate) enum Fault {
+    /// A system call failed (no space, no permission, an I/O error). The files may be intact.
     #[error("{0}")]
-    Environment(io::Error),
-    /// Too little space is left to begin a commit. Nothing was tried: the handle is good, and reads work.
+    Io(#[from] io::Error),
+    /// Too little space is left to begin writing. Nothing was tried.
     #[error("the disk is full")]
     Full,
-    /// The files are still held by a handle that is going away.
+    /// Another process holds the files.
     #[error("the files are still in use")]
     Busy,
-    /// The files are damaged.
+    /// The files cannot be trusted, and belong in quarantine.
     #[error("damaged: {0}")]
     Damaged(String),
-    /// The engine panicked, which it does on damaged files.
-    #[error("the engine panicked: {0}")]
-    Panicked(String),
-    /// Nothing happened within the time limit.
-    #[error("no answer within {0:?}")]
-    TimedOut(std::time::Duration),
+    /// A call into the file system did not return.
+    #[error("the disk is stalled: a {0} does not return")]
+    Stalled(&'static str),
+    /// A thread of the store panicked.
+    #[error("the {0} thread panicked")]
+    Panicked(&'static str),
+    /// The session of this thread has ended, and the thread must end too.
+    #[error("the store is being reopened")]
+    Abandoned,
     /// The files are no longer where they were opened.
     #[error("the files of the store were moved away or deleted")]
     Gone,
-    /// Written by an older version, in a layout that this one does not read.
-    #[error("schema {found} is older than {supported}")]
-    Outdated {
-        /// On disk.
-        found: u64,
-        /// Of this version.
-        supported: u64,
-    },
-    /// Written by a newer version.
+    /// A newer version wrote the files.
     #[error("schema {found} is newer than {supported}")]
     Schema {
         /// On disk.

@@ -1,163 +1,208 @@
-//! Where every room's sections are (pure): what makes one block per commit readable by room.
+//! What the store holds, in memory: the live records of every slot and the segments they are in. This module does no I/O.
 //!
-//! Invariants:
-//! - A room's entries stand in the order of writing. As long as its numbers rise they are in the order of numbers too;
-//!   once one did not, the room is marked and read as a whole.
-//! - An entry is here if and only if its section is kept: retention takes entries from the front, forgetting takes all.
+//! Invariant: the index is the result of the frames that were written completely, plus retention and compaction. It never
+//! reflects a write that is only queued, so a checkpoint of it never runs ahead of the log.
 
-use std::collections::{HashMap, VecDeque};
+mod entries;
+mod rooms;
+mod segments;
+mod slot;
+
+use std::{
+    cmp::Reverse,
+    collections::{BTreeMap, BinaryHeap},
+};
 
 use bytes::Bytes;
 
-use crate::key::BlockId;
+pub(crate) use self::{
+    entries::{Age, Entry, Place},
+    segments::{End, Segment, Segments, Totals},
+    slot::Slot,
+};
+use crate::{
+    checkpoint::{Checkpoint, Run, SlotState},
+    frame::{Header, Item},
+};
 
-/// Memory that one section costs here; it counts against the budget of bytes.
-pub(crate) const ENTRY_BYTES: u64 = 32;
+/// A record that is dated this far ahead came from a wrong clock.
+const FUTURE_MS: u64 = 3_600_000;
 
-/// One section of a room.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Entry {
-    pub(crate) block: BlockId,
-    pub(crate) first_n: u64,
-    pub(crate) place: u32,
-    pub(crate) count: u16,
-}
+/// Entries that arrived out of order and wait to be merged, by slot.
+type Late = BTreeMap<u16, Vec<Entry>>;
 
-/// The sections of one room.
-#[derive(Debug, Default)]
-pub(crate) struct Room {
-    pub(crate) entries: VecDeque<Entry>,
-    /// The highest number so far.
-    pub(crate) last_n: u64,
-    /// Records in all entries.
-    pub(crate) count: u64,
-    /// A number came that was not above all before it.
-    pub(crate) overlaps: bool,
-}
-
-/// The sections of all rooms.
+/// Slots, segments and the position of the log.
 #[derive(Debug, Default)]
 pub(crate) struct Index {
-    slots: HashMap<u16, HashMap<Bytes, Room>>,
+    /// By slot number, up to the highest that was used.
+    slots: Vec<Slot>,
+    segments: Segments,
+    next_frame: u64,
+    /// The next frame goes to this segment or a later one.
+    tail: u64,
 }
 
 impl Index {
-    pub(crate) fn room(&self, slot: u16, room: &[u8]) -> Option<&Room> {
-        self.slots.get(&slot)?.get(room)
-    }
-
-    /// Adds a section that was written after all that are here.
-    pub(crate) fn add(&mut self, slot: u16, room: &[u8], entry: Entry, last_n: u64) {
-        let rooms = self.slots.entry(slot).or_default();
-        if !rooms.contains_key(room) {
-            // A copy of its own: a slice would keep alive whatever it is a slice of.
-            rooms.insert(Bytes::copy_from_slice(room), Room::default());
+    /// An index with the slot states and the position of `checkpoint`, but no records yet.
+    pub(crate) fn new(checkpoint: &Checkpoint, next_segment: u64) -> Index {
+        let (segments, next_frame) = (Segments::new(next_segment), checkpoint.next_frame);
+        let mut index = Index { slots: Vec::new(), segments, next_frame, tail: next_segment };
+        for (number, state) in &checkpoint.slots {
+            *slot_mut(&mut index.slots, *number).state_mut() = state.clone();
         }
-        let Some(room) = rooms.get_mut(room) else { return };
-        room.overlaps |= entry.first_n <= room.last_n && !room.entries.is_empty();
-        room.last_n = room.last_n.max(last_n);
-        room.count += u64::from(entry.count);
-        room.entries.push_back(entry);
+        index
     }
 
-    pub(crate) fn forget_slot(&mut self, slot: u16) {
-        self.slots.remove(&slot);
+    pub(crate) fn slot(&self, number: u16) -> Option<&Slot> {
+        self.slots.get(usize::from(number))
     }
 
-    pub(crate) fn forget(&mut self, slot: u16, room: &[u8]) {
-        if let Some(rooms) = self.slots.get_mut(&slot) {
-            rooms.remove(room);
-        }
+    pub(crate) fn slots(&self) -> &[Slot] {
+        &self.slots
     }
 
-    /// Whether the section at this place is kept.
-    pub(crate) fn holds(&self, slot: u16, room: &[u8], block: BlockId, place: u32) -> bool {
-        self.room(slot, room).is_some_and(|room| {
-            let at = room.entries.partition_point(|entry| (entry.block, entry.place) < (block, place));
-            room.entries.get(at).is_some_and(|entry| (entry.block, entry.place) == (block, place))
-        })
+    pub(crate) fn segments(&self) -> &Segments {
+        &self.segments
     }
 
-    /// The blocks behind `after` that hold something of the slot, in the order of writing.
-    pub(crate) fn blocks_after(&self, slot: u16, after: BlockId) -> Vec<BlockId> {
-        let mut blocks = Vec::new();
-        for room in self.slots.get(&slot).into_iter().flat_map(HashMap::values) {
-            let from = room.entries.partition_point(|entry| entry.block <= after);
-            blocks.extend(room.entries.range(from..).map(|entry| entry.block));
-        }
-        blocks.sort_unstable();
-        blocks.dedup();
-        blocks
+    pub(crate) fn segments_mut(&mut self) -> &mut Segments {
+        &mut self.segments
     }
 
-    /// Lets go of everything in blocks up to `block`.
-    pub(crate) fn drop_through(&mut self, block: BlockId) {
-        self.slots.retain(|_, rooms| {
-            rooms.retain(|_, room| {
-                while let Some(entry) = room.entries.pop_front_if(|entry| entry.block <= block) {
-                    room.count -= u64::from(entry.count);
+    pub(crate) fn next_frame(&self) -> u64 {
+        self.next_frame
+    }
+
+    /// The highest offset that each slot ever held.
+    pub(crate) fn heads(&self) -> BTreeMap<u16, u64> {
+        self.slots.iter().map(|slot| (slot.number(), slot.state().head)).filter(|(_, head)| *head > 0).collect()
+    }
+
+    /// Applies the next frame of the log, which takes `len` bytes at the end of `segment`.
+    pub(crate) fn apply(&mut self, segment: u64, len: u64, items: &[Item<'_>]) {
+        self.next_frame += 1;
+        self.tail = self.tail.max(segment);
+        self.segments.add_log(segment, len);
+        let mut late = Late::new();
+        for item in items {
+            match *item {
+                Item::Record(header) => {
+                    let is_live = !slot_mut(&mut self.slots, header.slot).is_below_floor(&header);
+                    self.add(segment, &header, is_live, &mut late);
                 }
-                !room.entries.is_empty()
-            });
-            !rooms.is_empty()
+                Item::Forget(slot, room) => {
+                    self.merge(std::mem::take(&mut late));
+                    slot_mut(&mut self.slots, slot).forget(room, &mut self.segments);
+                }
+                Item::Marker(slot, value) => {
+                    slot_mut(&mut self.slots, slot).state_mut().marker = Some(Bytes::copy_from_slice(value));
+                }
+                Item::Trimmed(slot, n) => {
+                    let state = slot_mut(&mut self.slots, slot).state_mut();
+                    (state.head, state.trimmed) = (state.head.max(n), state.trimmed.max(n));
+                }
+            }
+        }
+        self.merge(late);
+    }
+
+    /// Adds records that are not new writes: those of a checkpointed segment, or copies that compaction made. Each comes
+    /// with whether it is live. Their frames take `len` bytes.
+    pub(crate) fn restore<'a>(&mut self, segment: u64, len: u64, records: impl Iterator<Item = (Header<'a>, bool)>) {
+        self.segments.add_log(segment, len);
+        let mut late = Late::new();
+        records.for_each(|(header, is_live)| self.add(segment, &header, is_live, &mut late));
+        self.merge(late);
+    }
+
+    /// Applies retention to one slot, as [`Slot::trim`] describes.
+    pub(crate) fn trim(&mut self, slot: usize, cutoff: Age, now_ms: u64) -> usize {
+        let future_ms = now_ms.saturating_add(FUTURE_MS);
+        self.slots.get_mut(slot).map_or(0, |slot| slot.trim(cutoff, future_ms, &mut self.segments))
+    }
+
+    /// The age up to which the oldest records take `bytes`, or the age of the newest record; `None` without records.
+    pub(crate) fn cutoff_for(&self, bytes: u64) -> Option<Age> {
+        /// A chunk is decoded only when its oldest entry is the oldest that remains.
+        #[derive(PartialEq, Eq, PartialOrd, Ord)]
+        enum Next {
+            Chunk { slot: u16, at: usize },
+            Record { size: u64 },
+        }
+        let chunks = self.slots.iter().flat_map(|slot| {
+            let ages = slot.entries().chunk_ages().enumerate();
+            ages.map(|(at, age)| Reverse((age, Next::Chunk { slot: slot.number(), at })))
         });
+        let (mut oldest, mut sum, mut cutoff) = (chunks.collect::<BinaryHeap<_>>(), 0, None);
+        while let Some(Reverse((age, next))) = oldest.pop().filter(|_| sum < bytes) {
+            match next {
+                Next::Chunk { slot, at } => {
+                    let slot = self.slot(slot)?;
+                    let record =
+                        |entry: Entry| Reverse((entry.age(), Next::Record { size: slot.header(&entry).size() }));
+                    oldest.extend(slot.entries().chunk(at).map(record));
+                }
+                Next::Record { size } => (sum, cutoff) = (sum + size, Some(age)),
+            }
+        }
+        cutoff
+    }
+
+    pub(crate) fn remove_metas(&mut self) {
+        self.slots.iter_mut().for_each(|slot| slot.remove_meta(&mut self.segments));
+    }
+
+    /// Removes the records that failed their checksum. Returns whether there were any.
+    pub(crate) fn remove_damaged(&mut self) -> bool {
+        let damaged = self.segments.damaged().clone();
+        if !damaged.is_empty() {
+            for slot in &mut self.slots {
+                slot.remove(|entry| damaged.contains(&entry.place), &mut self.segments);
+            }
+        }
+        !damaged.is_empty()
+    }
+
+    /// The present state, and the segments that it no longer needs.
+    pub(crate) fn checkpoint(&self, run: Run) -> (Checkpoint, Vec<u64>) {
+        let written = self.segments.iter().filter(|(_, segment)| segment.bytes() > 0);
+        let (obsolete, needed): (Vec<_>, Vec<_>) = written.partition(|(id, _)| self.segments.is_obsolete(*id));
+        let segments = needed.into_iter().map(|(id, segment)| (id, segment.state().clone())).collect();
+        let used = self.slots.iter().filter(|slot| *slot.state() != SlotState::default());
+        let slots = used.map(|slot| (slot.number(), slot.state().clone())).collect();
+        let checkpoint = Checkpoint { run, next_frame: self.next_frame, tail: self.tail, segments, slots };
+        (checkpoint, obsolete.into_iter().map(|(id, _)| id).collect())
+    }
+
+    /// An estimate of the bytes in the rows of a checkpoint, which errs on the high side.
+    pub(crate) fn checkpoint_bytes(&self) -> u64 {
+        let slot_bytes = |state: &SlotState| {
+            let marker = state.marker.as_ref().map_or(0, |marker| marker.len() as u64 + 6);
+            marker + if state.head > 0 { 16 } else { 0 }
+        };
+        let slots: u64 = self.slots.iter().map(|slot| slot_bytes(slot.state())).sum();
+        slots + self.segments.iter().len() as u64 * 48 + self.segments.totals().records / 8
+    }
+
+    fn add(&mut self, segment: u64, header: &Header<'_>, is_live: bool, late: &mut Late) {
+        let place = self.segments.add_record(segment, header);
+        if !is_live {
+            self.segments.mark_dead(place, header);
+        } else if let Some(entry) = slot_mut(&mut self.slots, header.slot).insert(header, place, &mut self.segments) {
+            late.entry(header.slot).or_default().push(entry);
+        }
+    }
+
+    fn merge(&mut self, late: Late) {
+        for (slot, entries) in late {
+            slot_mut(&mut self.slots, slot).merge(entries, &mut self.segments);
+        }
     }
 }
 
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    fn entry(block: u64, first_n: u64) -> Entry {
-        Entry { block: BlockId(block), first_n, place: 9, count: 2 }
+fn slot_mut(slots: &mut Vec<Slot>, number: u16) -> &mut Slot {
+    if let Some(first_missing) = u16::try_from(slots.len()).ok().filter(|len| *len <= number) {
+        slots.extend((first_missing..=number).map(Slot::new));
     }
-
-    #[test]
-    fn a_room_is_in_order_until_a_number_is_not_above_all_before_it() {
-        let mut index = Index::default();
-        index.add(1, b"a", entry(1, 5), 6);
-        index.add(1, b"a", entry(2, 7), 8);
-        assert!(!index.room(1, b"a").unwrap().overlaps);
-        index.add(1, b"a", entry(3, 8), 9);
-        let room = index.room(1, b"a").unwrap();
-        assert_eq!((room.overlaps, room.last_n, room.count), (true, 9, 6));
-        assert!(index.room(2, b"a").is_none() && index.room(1, b"b").is_none());
-    }
-
-    #[test]
-    fn dropped_blocks_take_their_sections_and_empty_rooms_along() {
-        let mut index = Index::default();
-        index.add(1, b"a", entry(1, 5), 6);
-        index.add(1, b"a", entry(2, 7), 8);
-        index.add(3, b"b", entry(1, 1), 2);
-        index.drop_through(BlockId(1));
-        assert_eq!(index.room(1, b"a").unwrap().entries, [entry(2, 7)]);
-        assert_eq!(index.room(1, b"a").unwrap().count, 2);
-        assert!(index.slots.keys().eq([&1]));
-    }
-
-    #[test]
-    fn a_slot_knows_its_blocks_and_a_forgotten_one_has_none() {
-        let mut index = Index::default();
-        index.add(1, b"a", entry(2, 5), 6);
-        index.add(1, b"b", entry(1, 1), 2);
-        index.add(1, b"b", entry(2, 7), 8);
-        index.add(2, b"b", entry(3, 9), 9);
-        assert_eq!(index.blocks_after(1, BlockId(0)), [BlockId(1), BlockId(2)]);
-        assert_eq!(index.blocks_after(1, BlockId(1)), [BlockId(2)]);
-        index.forget_slot(1);
-        assert_eq!(index.blocks_after(1, BlockId(0)), []);
-        assert_eq!(index.blocks_after(2, BlockId(0)), [BlockId(3)], "another slot keeps its own");
-    }
-
-    #[test]
-    fn a_forgotten_room_holds_only_what_came_after() {
-        let mut index = Index::default();
-        index.add(1, b"a", entry(1, 5), 6);
-        index.forget(1, b"a");
-        assert!(!index.holds(1, b"a", BlockId(1), 9));
-        index.add(1, b"a", entry(2, 3), 4);
-        assert!(index.holds(1, b"a", BlockId(2), 9) && !index.holds(1, b"a", BlockId(2), 8));
-        assert!(!index.room(1, b"a").unwrap().overlaps, "what is forgotten is not compared with");
-    }
+    &mut slots[usize::from(number)]
 }

@@ -10,7 +10,7 @@ use std::{
 
 use crate::{
     directory::{GENERATION_FILE, LOCK_FILE, STORE_DIR},
-    seal::MARK_FILE,
+    legacy::SYNC_COUNT_FILE,
 };
 
 /// Whether `dir` holds a store, good or not.
@@ -48,14 +48,14 @@ pub fn store_bytes(dir: &Path) -> io::Result<u64> {
     Ok(bytes)
 }
 
-/// Copies the store in `dir` into `to`, an empty directory. Of a store in use the copy may look damaged. The mark stays
-/// behind: whoever opens a copy wants what can be read, and not to hear that more was there.
+/// Copies the store in `dir` into `to`, an empty directory. Of a store in use the copy may look damaged. The sync count of
+/// schema 3 is not copied, so that such a copy opens with what it holds.
 ///
 /// # Errors
 /// A file could not be read or written; what was copied is left in `to`.
 pub fn copy_store(dir: &Path, to: &Path) -> io::Result<()> {
     walk(&dir.join(STORE_DIR), &mut |file| {
-        if file.ends_with(MARK_FILE) {
+        if file.ends_with(SYNC_COUNT_FILE) {
             return Ok(());
         }
         let target = to.join(file.strip_prefix(dir).unwrap_or(file));

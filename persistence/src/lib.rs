@@ -1,48 +1,63 @@
-//! Recent history of slots on disk: one directory, one plain thread, opaque records, and a way back from every damage.
+//! Recent history of slots on disk: append-only segment files, with a catalog in sled.
 //!
 //! Invariants:
-//! - This crate knows slots, rooms and numbers; what a record means is the caller's business. It imports no other crate
+//! - This crate knows slots, rooms and offsets; what a record means is the caller's business. It imports no other crate
 //!   of the workspace and no runtime.
-//! - Nothing here blocks a caller: [`Store::append`] and [`Store::read`] hand over and return. [`Store::close`] and
-//!   [`open`] wait, each with a time limit.
-//! - What was accepted is durable one commit later (50 ms); a hard kill loses at most that tail and never makes a hole.
-//! - The store may lose everything (a damaged disk is moved aside) and says so: losing it is a non-event for the cluster,
-//!   lying about it is not.
+//! - Only [`open`] and [`Store::close`] block. Every other call queues its work and returns.
+//! - All writes form one ordered log. A write is durable one commit later (50 ms), and a crash keeps a prefix of the log.
+//! - The store may lose everything (a damaged store is quarantined), but it reports the loss and never returns a wrong byte.
 //!
-//! Reading order: [`Store`] (the verbs), `worker` (the thread), `disk` (load, commit, retention), `index` and `reading` (what a
-//! read does), `intake` and `journal` (what happens while the disk is slow), `supervisor` and `directory` (open, quarantine, reopen), `block` and `section` (the bytes), `engine` (what an
-//! engine must do), `sled_engine` (the only file that names the one on disk).
+//! | Layer | Modules |
+//! |---|---|
+//! | The handle | `store`, `queue` |
+//! | Threads | `supervisor` runs one `session` at a time, with its `writer` and `reclaimer`; `reader` serves reads |
+//! | An open store | `disk`, `index`, `budget`, `reading`, `compaction`, `recovery`, `opening` |
+//! | Formats | `frame`, `checkpoint`, `generation`, `schema`, `legacy` |
+//! | Storage | `volume`, implemented by `memory` and by `directory`, `files`, `catalog` and `sled_engine` |
 
 #[cfg(fuzzing)]
 pub mod fuzzing;
 
-mod block;
-mod clock;
 #[cfg(test)]
 mod counted;
+#[cfg(test)]
+mod tests;
+
+mod budget;
+mod catalog;
+mod checkpoint;
+mod clock;
+mod codec;
+mod compaction;
 mod directory;
 mod disk;
-mod engine;
 mod error;
+mod files;
+mod frame;
+mod fsutil;
+mod generation;
 mod index;
 mod inspect;
-mod intake;
-mod journal;
-mod key;
-mod ledger;
+mod legacy;
 mod memory;
-mod page;
-mod pending;
+mod opening;
 mod quarantine;
+mod queue;
+mod reader;
 mod reading;
-mod retention;
-mod seal;
-mod section;
+mod reclaimer;
+mod recovery;
+mod schema;
+mod session;
+mod signal;
 mod sled_engine;
 mod stats;
 mod store;
 mod supervisor;
-mod worker;
+mod volume;
+mod watchdog;
+mod write;
+mod writer;
 
 use std::{
     collections::BTreeMap,
@@ -54,14 +69,18 @@ use bytes::Bytes;
 
 pub use error::{AppendError, CloseError, OpenError, ReadError};
 pub use inspect::{copy_store, holds_store, is_in_use, store_bytes};
+pub use queue::{QUEUED_READS_MAX, Status};
 pub use stats::{COMMIT_BOUNDS_MS, Stats};
-pub use store::{QUEUED_READS_MAX, Status, Store, open};
+pub use store::{Store, open};
 
 /// The longest room key (`namespace`, a zero byte, `room`) that a record may carry, in bytes.
 pub const ROOM_BYTES_MAX: usize = 4096;
 
-/// Bytes of files for a byte of live history: the engine frees space by copying what still lives in it (measured, with
-/// room to spare: `docs/benchmarks-store.md`).
+/// The longest value of [`Store::put_marker`], in bytes.
+pub const MARKER_BYTES_MAX: usize = 64;
+
+/// Bytes of files per byte of live history in schema 3.
+#[deprecated(note = "most of `Config::max_bytes` now holds live history")]
 pub const SPACE_FACTOR: u64 = 4;
 
 /// A store on disk.
@@ -69,19 +88,19 @@ pub const SPACE_FACTOR: u64 = 4;
 pub struct Config {
     /// The data directory. The store lives in `history` below it, damaged ones in `quarantine-<n>`.
     pub dir: PathBuf,
-    /// Age at which history is dropped, in whole buckets: a record lives at least this long and at most an eighth longer,
-    /// unless `max_bytes` asks for the space.
+    /// A record is dropped within ten seconds after its [`Record::time_ms`] is this old, or earlier if the store is full.
     pub retention: Duration,
-    /// What the files may take. A [`SPACE_FACTOR`]th of it may be live; the oldest buckets are dropped early to keep that,
-    /// and the time of an open is bounded with it.
+    /// What the files may take, quarantined stores included. A full store first reclaims the space of dead records, and then
+    /// evicts the oldest live ones.
     pub max_bytes: u64,
     /// How long an accepted record may wait for its group commit.
     pub commit_interval: Duration,
     /// Bytes accepted and not yet durable. Full policy: the append is refused with [`AppendError::QueueFull`].
     pub queue_bytes: usize,
-    /// How long an open (scan and verification of every block) may take before the directory counts as damaged.
+    /// How long sled may take to open a small database on a disk that responds, before that database counts as damaged; at
+    /// least ten seconds. Loading the history has no time limit.
     pub open_timeout: Duration,
-    /// Page cache of the engine, in bytes; it takes a few times as much memory at peak.
+    /// The limit of sled's page cache, in bytes.
     pub cache_bytes: u64,
 }
 
@@ -123,10 +142,10 @@ pub struct Record {
     pub slot: u16,
     /// `namespace`, a zero byte, `room`; 1 to [`ROOM_BYTES_MAX`] bytes.
     pub room: Bytes,
-    /// Position in the slot. Rises per slot in normal life. A number at or below the slot's head is kept as well (a stale
-    /// replica that is refilled); of two records of one room with one number the later bucket's is read.
+    /// Offset in the slot. Records may arrive in any order, and a later one supersedes an earlier one with the same slot,
+    /// room and offset.
     pub n: u64,
-    /// Wall time of the message in Unix milliseconds. Stored, never interpreted: retention counts from the arrival here.
+    /// Wall time of the message in Unix milliseconds. Expiry and eviction go by it, oldest first.
     pub time_ms: u64,
     /// The message.
     pub body: Bytes,
@@ -149,9 +168,18 @@ pub struct Opened {
     /// Slot to the value of its last [`Store::put_meta`] that became durable in the life before this one. It is gone from
     /// the disk now: what a slot is to find next time has to be written again.
     pub meta: BTreeMap<u16, Bytes>,
-    /// Where the directory was moved because it was damaged, of an older version, or could not be opened in time; this
-    /// store then started empty.
+    /// Where the store was moved because it was damaged or too old to migrate; this store then started empty.
     pub quarantined: Option<PathBuf>,
+}
+
+/// What [`open`] found of one slot.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct SlotInventory {
+    /// The highest `n` of a live record; 0 if there is none.
+    pub last: u64,
+    /// The last value of [`Store::put_marker`].
+    pub marker: Option<Bytes>,
 }
 
 /// A question for [`Store::read`]: records of one room with `after < n <= upto`.
@@ -178,20 +206,18 @@ pub struct Query {
 /// The answer to a [`Query`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Page {
-    /// Ascending `n`, contiguous at the asked end of the range. Bodies share memory with up to 32 neighbours: copy what is
-    /// kept for long.
+    /// Ascending `n`, contiguous at the requested end of the range.
     pub records: Vec<Record>,
     /// The range holds more than this.
     pub more: bool,
-    /// Sections of the range that are damaged. Their records are in no page; a page never goes on behind one, unless it
-    /// would have been empty.
+    /// Damaged records that the read met. They are in no page, and a page ends before one unless it would be empty.
     pub damaged: u64,
     /// The highest `n` of this slot that retention (or the loss of the disk at runtime) may have taken; 0 = nothing was.
     pub trimmed_through: u64,
 }
 
-/// Where a scan goes on; the default is the beginning. Good for as long as the store is open, and for the slots it was
-/// asked about. As a number (`u64::from`, `Cursor::from`) it survives a round trip; 0 is the beginning and nothing else.
+/// Where a scan continues; the default is the beginning. For [`Store::scan_slot`] it is an offset: the scan returns the
+/// records after it. For [`Store::scan`] it is opaque. It converts to and from `u64`.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Cursor(u64);
 
@@ -210,10 +236,10 @@ impl From<Cursor> for u64 {
 /// A part of the answer to [`Store::scan`].
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ScanPage {
-    /// Of each room in the order of writing, which is the order of `n` unless a slot was refilled.
+    /// Ascending by slot, then by `n`.
     pub records: Vec<Record>,
     /// Where the next part begins; `None` = this was the last.
     pub next: Option<Cursor>,
-    /// Blocks that are damaged; nothing of them is in `records`.
+    /// Damaged records that were left out.
     pub damaged: u64,
 }

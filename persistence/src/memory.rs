@@ -1,91 +1,106 @@
-//! The engine that keeps everything in memory, for `store.kind = "memory"` and for tests.
-//!
-//! Invariant: it behaves like the one on disk and never fails; `sync` has nothing to do.
+//! The volume that keeps everything in memory, for `store.kind = "memory"` and for tests.
 
-use std::{collections::BTreeMap, ops::ControlFlow, path::Path};
+use std::{
+    collections::BTreeMap,
+    io,
+    ops::Range,
+    path::PathBuf,
+    sync::{Arc, Mutex},
+};
 
 use bytes::Bytes;
 
 use crate::{
-    engine::{HistoryStore, Visit},
-    error::EngineError,
-    key::BlockId,
-    retention::Bucket,
+    checkpoint::Checkpoint,
+    codec::to_usize,
+    error::Fault,
+    frame::FileId,
+    generation::Noted,
+    signal::lock,
+    volume::{Location, Overhead, Progress, Volume},
 };
 
-/// Sorted maps, nothing else.
-#[derive(Clone, Debug, Default)]
-pub(crate) struct MemoryEngine {
-    buckets: BTreeMap<Bucket, BTreeMap<BlockId, Vec<u8>>>,
-    meta: BTreeMap<Bytes, Bytes>,
-    last: BlockId,
+/// Files as byte vectors.
+#[derive(Debug, Default)]
+pub(crate) struct MemoryVolume {
+    files: Mutex<BTreeMap<FileId, Vec<u8>>>,
 }
 
-impl HistoryStore for MemoryEngine {
-    fn check_room(&self) -> Result<(), EngineError> {
+impl Volume for MemoryVolume {
+    fn write(&self, file: FileId, offset: u64, bytes: &[u8]) -> io::Result<()> {
+        let mut files = lock(&self.files);
+        let content = files.entry(file).or_default();
+        content.truncate(to_usize(offset));
+        if content.capacity() - content.len() < bytes.len() {
+            // Doubling would take up to twice the memory that the budget counts.
+            content.reserve_exact(bytes.len().max(content.len() / 16));
+        }
+        content.extend_from_slice(bytes);
         Ok(())
     }
 
-    fn buckets(&self) -> Result<Vec<Bucket>, EngineError> {
-        Ok(self.buckets.keys().copied().collect())
+    fn read(&self, file: FileId, ranges: &[Range<u64>]) -> io::Result<Vec<Bytes>> {
+        let files = lock(&self.files);
+        let content = files.get(&file).ok_or(io::ErrorKind::NotFound)?;
+        let part = |range: &Range<u64>| content.get(to_usize(range.start)..to_usize(range.end)).unwrap_or_default();
+        Ok(ranges.iter().map(part).map(Bytes::copy_from_slice).collect())
     }
 
-    fn scan(&self, bucket: Bucket, from: BlockId, visit: &mut Visit<'_>) -> Result<(), EngineError> {
-        for (id, value) in self.buckets.get(&bucket).into_iter().flat_map(|blocks| blocks.range(from..)) {
-            if let ControlFlow::Break(()) = visit(*id, value)? {
-                break;
-            }
+    fn sync(&self, _: Option<FileId>) -> io::Result<()> {
+        Ok(())
+    }
+
+    fn truncate(&self, file: FileId, len: Option<u64>) -> io::Result<()> {
+        let mut files = lock(&self.files);
+        match len {
+            Some(len) => files.entry(file).or_default().truncate(to_usize(len)),
+            None => drop(files.remove(&file)),
         }
         Ok(())
     }
 
-    fn block(&self, bucket: Bucket, id: BlockId, visit: &mut dyn FnMut(&[u8])) -> Result<(), EngineError> {
-        if let Some(value) = self.buckets.get(&bucket).and_then(|blocks| blocks.get(&id)) {
-            visit(value);
-        }
+    fn list(&self) -> io::Result<BTreeMap<FileId, u64>> {
+        Ok(lock(&self.files).iter().map(|(file, content)| (*file, content.len() as u64)).collect())
+    }
+
+    fn save(&self, _: &Checkpoint, _: Progress<'_>) -> Result<(), Fault> {
         Ok(())
     }
 
-    fn put_block(&mut self, bucket: Bucket, id: BlockId, value: &[u8]) -> Result<(), EngineError> {
-        self.last = self.last.max(id);
-        self.buckets.entry(bucket).or_default().insert(id, value.to_vec());
-        Ok(())
+    fn free_bytes(&self) -> Result<u64, Fault> {
+        Ok(u64::MAX)
     }
 
-    fn drop_bucket(&mut self, bucket: Bucket) -> Result<(), EngineError> {
-        self.buckets.remove(&bucket);
-        Ok(())
-    }
-
-    fn meta(&self) -> Result<Vec<(Bytes, Bytes)>, EngineError> {
-        Ok(self.meta.iter().map(|(key, value)| (key.clone(), value.clone())).collect())
-    }
-
-    fn put_meta(&mut self, key: &[u8], value: Option<&[u8]>) -> Result<(), EngineError> {
-        match value {
-            Some(value) => self.meta.insert(Bytes::copy_from_slice(key), Bytes::copy_from_slice(value)),
-            None => self.meta.remove(key),
-        };
-        Ok(())
-    }
-
-    fn sync(&mut self) -> Result<(), EngineError> {
-        Ok(())
-    }
-
-    fn last_synced(&self) -> BlockId {
-        self.last
-    }
-
-    fn dir(&self) -> Option<&Path> {
+    fn overhead(&self) -> Option<Overhead> {
         None
     }
 
-    fn disk_bytes(&self) -> u64 {
-        0
+    fn delete_quarantine(&self) {}
+}
+
+/// The location of a store that starts empty.
+#[derive(Debug, Default)]
+pub(crate) struct Memory(Arc<MemoryVolume>);
+
+impl Location for Memory {
+    fn attach(&mut self) -> Result<Arc<dyn Volume>, Fault> {
+        Ok(self.0.clone())
     }
 
-    fn free_bytes(&self) -> u64 {
-        0
+    fn checkpoint(&mut self) -> Result<Checkpoint, Fault> {
+        Ok(Checkpoint::default())
+    }
+
+    fn quarantine(&mut self) -> Result<PathBuf, Fault> {
+        *self = Memory::default();
+        Ok(PathBuf::new())
+    }
+
+    fn noted_generation(&self) -> Noted {
+        Noted::Absent
+    }
+
+    fn note_generation(&mut self, _: u64) -> Result<(), Fault> {
+        Ok(())
     }
 }

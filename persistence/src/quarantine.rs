@@ -1,50 +1,42 @@
-//! What becomes of a store that cannot be used: it is moved aside, and little of that is kept.
+//! Keeps stores that cannot be used, so that an operator can examine them.
 //!
 //! Invariants:
-//! - Moving aside is one rename: the files are whole in one place or the other.
-//! - At most [`KEPT`] directories and so many bytes stay for whoever wants to look, the newest first.
+//! - Moving a store aside is one rename: the files are whole in one place or the other.
+//! - At most [`KEPT`] stores are kept. They count against `max_bytes`, and are deleted when history needs their space.
 
 use std::{
     fs, io,
     path::{Path, PathBuf},
 };
 
+use crate::fsutil;
+
 const PREFIX: &str = "quarantine-";
 const KEPT: usize = 2;
 
-/// Moves `store` to the next free `quarantine-<n>` in `dir`; returns where it is, which may be nowhere if it was larger
-/// than `max_bytes`.
+/// Moves `store` to the next free `quarantine-<n>` in `dir` and returns that path. A store that is larger than `max_bytes`
+/// is deleted there at once.
 pub(crate) fn move_aside(dir: &Path, store: &Path, max_bytes: u64) -> io::Result<PathBuf> {
-    let mut numbers: Vec<u64> = fs::read_dir(dir)?
-        .filter_map(|entry| entry.ok()?.file_name().to_str()?.strip_prefix(PREFIX)?.parse().ok())
-        .collect();
-    numbers.sort_unstable();
-    let next = numbers.last().map_or(1, |newest| newest.saturating_add(1));
-    let path = |n: u64| dir.join(format!("{PREFIX}{n}"));
-    fs::rename(store, path(next))?;
-    numbers.push(next);
-    let mut bytes = 0_u64;
-    for (age, number) in numbers.iter().rev().enumerate() {
-        bytes = bytes.saturating_add(size(&path(*number)));
-        if age >= KEPT || bytes > max_bytes {
-            // What cannot be deleted now is tried again next time; it must not keep the store from starting.
-            let path = path(*number);
-            if let Err(error) = if path.is_dir() { fs::remove_dir_all(&path) } else { fs::remove_file(&path) } {
-                tracing::warn!(%error, quarantine = %path.display(), "an old quarantine cannot be deleted");
-            }
-        }
-    }
-    Ok(path(next))
+    let number = fsutil::numbered(dir, PREFIX)?.last().map_or(1, |(newest, _)| newest.saturating_add(1));
+    let path = dir.join(format!("{PREFIX}{number}"));
+    fs::rename(store, &path)?;
+    while (fsutil::numbered(dir, PREFIX)?.len() > KEPT || bytes(dir) > max_bytes) && delete_oldest(dir) {}
+    Ok(path)
 }
 
-/// Bytes of the files below a directory; what cannot be read counts nothing.
-fn size(dir: &Path) -> u64 {
-    let entries = fs::read_dir(dir).into_iter().flatten().filter_map(Result::ok);
-    let sizes = entries.filter_map(|entry| {
-        let metadata = entry.metadata().ok()?;
-        Some(if metadata.is_dir() { size(&entry.path()) } else { metadata.len() })
-    });
-    sizes.sum()
+/// The size of all quarantined stores.
+pub(crate) fn bytes(dir: &Path) -> u64 {
+    fsutil::numbered(dir, PREFIX).into_iter().flatten().map(|(_, path)| fsutil::size(&path)).sum()
+}
+
+/// Deletes the oldest quarantined store. Returns false if there is none or it cannot be deleted.
+pub(crate) fn delete_oldest(dir: &Path) -> bool {
+    let Some((_, path)) = fsutil::numbered(dir, PREFIX).into_iter().flatten().next() else { return false };
+    let quarantine = path.display();
+    fsutil::remove(&path)
+        .inspect(|()| tracing::info!(%quarantine, "a quarantined store was deleted to make room"))
+        .inspect_err(|error| tracing::warn!(%error, %quarantine, "a quarantined store cannot be deleted"))
+        .is_ok()
 }
 
 #[cfg(test)]

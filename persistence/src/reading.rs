@@ -1,248 +1,281 @@
-//! Reading: the sections of a room through the index, and every block in the order of writing.
+//! Answers reads and scans from the index and from the writes that are still queued.
 //!
-//! Invariants:
-//! - A damaged section never becomes a record. It ends a page; where nothing was found before it, it is passed over, so that
-//!   paging goes on behind it. Either way the page says how many sections were damaged.
-//! - What is waiting for its commit is read like what is stored, after it.
+//! A request first selects its records while the index is locked, and then reads their bodies without the lock. If compaction
+//! moved a record in between, or a body turns out to be damaged, it selects again.
+//!
+//! Invariant: every body is verified against its checksum, and a damaged one is counted instead of returned.
 
-use std::ops::ControlFlow;
+use std::collections::{BTreeMap, BTreeSet};
+
+use bytes::Bytes;
 
 use crate::{
-    Cursor, Page, Query, Record, ScanPage, block,
+    Cursor, Page, Query, Record, ScanPage,
     disk::Disk,
-    error::EngineError,
-    index::{Entry, Room},
-    key::BlockId,
-    page::Collector,
-    pending::Waiting,
-    section::{Damage, Section},
+    error::Fault,
+    frame::{CHECKSUM_BYTES, Header},
+    index::{Entry, Index, Place, Slot},
+    write::{self, Write},
 };
 
-/// Blocks that one part of a slot's scan reads: the thread is free for a commit after so many.
-const SLOT_SCAN_BLOCKS: usize = 256;
+/// The most records in one page of a scan, however small they are.
+const SCAN_RECORDS_MAX: usize = 16 * 1024;
+/// The cursor of a scan of many slots holds the slot above this many bits of an offset.
+const OFFSET_BITS: u32 = 48;
 
-/// The sections of one room in the order of writing, stored ones first.
-struct Pieces<'a> {
-    disk: &'a Disk,
-    stored: Option<&'a Room>,
-    waiting: &'a [Section],
+/// Returns the writes that were accepted before the request, are not in the index yet, and pass a filter.
+pub(crate) type Queued<'a> = &'a dyn Fn(&dyn Fn(&Write) -> bool) -> Vec<Write>;
+
+/// The queued writes of one slot, which take precedence over the index.
+#[derive(Default)]
+struct Overlay {
+    /// An empty key stands for the whole slot.
+    forgotten: BTreeSet<Bytes>,
+    records: BTreeMap<u64, Vec<Record>>,
 }
 
-enum Piece<'a> {
-    Stored(&'a Entry),
-    Waiting(&'a Section),
-}
-
-impl Disk {
-    /// Answers a query from the disk and what waits for its commit.
-    pub(crate) fn read(&self, query: &Query, waiting: Waiting<'_>) -> Result<Page, EngineError> {
-        let pieces = Pieces::new(self, query, waiting);
-        let mut damaged = 0;
-        let after = query.after.max(pieces.floor(query, &mut damaged)?);
-        let collected = pieces.collect(query, after, &mut damaged)?;
-        Ok(collected.page(damaged, self.trimmed_through(query.slot)))
-    }
-
-    /// The stored records of the wanted slots, in the order of writing, from whole blocks after the cursor until there are
-    /// `max_bytes` of them.
-    pub(crate) fn scan(
-        &self,
-        wanted: &dyn Fn(u16) -> bool,
-        after: Cursor,
-        max_bytes: usize,
-    ) -> Result<ScanPage, EngineError> {
-        let mut page = ScanPage::default();
-        let (mut bytes, mut last) = (0, BlockId(after.0));
-        for bucket in self.buckets_after(last) {
-            self.store().scan(bucket, last.next(), &mut |id, value| {
-                match self.kept(id, value, wanted) {
-                    Ok(records) => {
-                        bytes += records.iter().map(|record| record.body.len()).sum::<usize>();
-                        page.records.extend(records);
+impl Overlay {
+    fn of(writes: impl IntoIterator<Item = Write>) -> Overlay {
+        let mut overlay = Overlay::default();
+        for write in writes {
+            match write {
+                Write::Record(record) if !record.room.is_empty() => {
+                    let same_offset = overlay.records.entry(record.n).or_default();
+                    same_offset.retain(|other| other.room != record.room);
+                    same_offset.push(record);
+                }
+                Write::Forget(_, room) => {
+                    for records in overlay.records.values_mut() {
+                        records.retain(|record| !room.is_empty() && record.room != room);
                     }
-                    Err(_) => page.damaged += 1,
+                    overlay.forgotten.insert(room);
                 }
-                last = id;
-                Ok(if bytes >= max_bytes { ControlFlow::Break(()) } else { ControlFlow::Continue(()) })
-            })?;
-            if bytes >= max_bytes {
-                break;
+                Write::Record(_) | Write::Marker(..) | Write::Trimmed(..) => {}
             }
         }
-        // Blocks behind the last that was looked at may all be gone: only a part that was full has another behind it.
-        page.next = (bytes >= max_bytes && last < self.last_block()).then_some(Cursor(last.0));
-        Ok(page)
+        overlay
     }
 
-    /// As [`Disk::scan`], of one slot: only the blocks that hold something of it are read.
-    pub(crate) fn scan_slot(&self, slot: u16, after: Cursor, max_bytes: usize) -> Result<ScanPage, EngineError> {
-        let mut page = ScanPage::default();
-        let (mut bytes, mut last) = (0, BlockId(after.0));
-        for (read, id) in self.index().blocks_after(slot, last).into_iter().enumerate() {
-            if bytes >= max_bytes || read >= SLOT_SCAN_BLOCKS {
-                page.next = Some(Cursor(last.0));
-                break;
-            }
-            let mut found = Err(Damage::Short);
-            self.store().block(self.bucket_of(id), id, &mut |value| found = self.kept(id, value, &|of| of == slot))?;
-            match found {
-                Ok(records) => {
-                    bytes += records.iter().map(|record| record.body.len()).sum::<usize>();
-                    page.records.extend(records);
-                }
-                Err(_) => page.damaged += 1,
-            }
-            last = id;
-        }
-        Ok(page)
+    fn hides(&self, header: &Header<'_>) -> bool {
+        self.forgotten.contains(&[][..])
+            || self.forgotten.contains(header.room)
+            || self.records.get(&header.n).is_some_and(|records| records.iter().any(|it| it.room == header.room))
     }
 
-    /// The records of a block that belong to wanted slots and were not forgotten.
-    fn kept(&self, id: BlockId, value: &[u8], wanted: &dyn Fn(u16) -> bool) -> Result<Vec<Record>, Damage> {
-        let mut places = Vec::new();
-        block::check(id, value, &mut |place, outline| {
-            let room = block::room(value, place, outline);
-            if wanted(outline.slot) && self.index().holds(outline.slot, room, id, place) {
-                places.push(place);
-            }
-        })?;
-        let mut records = Vec::new();
-        for place in places {
-            records.extend(block::section(id, value, place)?.into_records());
-        }
-        Ok(records)
-    }
-
-    fn section(&self, entry: &Entry) -> Result<Section, EngineError> {
-        let mut found = Err(Damage::Short);
-        self.store().block(self.bucket_of(entry.block), entry.block, &mut |value| {
-            found = block::section(entry.block, value, entry.place);
-        })?;
-        found.map_err(|damage| EngineError::Damaged(format!("block {}: {damage}", entry.block.0)))
+    /// The stored records that are not hidden, merged with the queued ones. Both are in the order that `descending` names.
+    fn merge<'a>(
+        &'a self,
+        stored: impl Iterator<Item = Candidate<'a>>,
+        queued: impl Iterator<Item = (&'a u64, &'a Vec<Record>)>,
+        descending: bool,
+    ) -> impl Iterator<Item = Candidate<'a>> {
+        let mut stored = stored.filter(|(header, _)| !self.hides(header)).peekable();
+        let queued = queued.flat_map(|(_, records)| records);
+        let mut queued = queued.map(|record| (write::header(record), Body::Queued(&record.body))).peekable();
+        std::iter::from_fn(move || match (stored.peek(), queued.peek()) {
+            (Some((a, _)), Some((b, _))) if (a.n < b.n) == descending => queued.next(),
+            (Some(_), _) => stored.next(),
+            (None, _) => queued.next(),
+        })
     }
 }
 
-impl<'a> Pieces<'a> {
-    fn new(disk: &'a Disk, query: &Query, waiting: Waiting<'a>) -> Pieces<'a> {
-        let Waiting { forgets, sections } = waiting;
-        let stored = if forgets { None } else { disk.index().room(query.slot, &query.room) };
-        Pieces { disk, stored, waiting: sections }
-    }
+#[derive(Clone, Copy)]
+enum Body<'a> {
+    Stored(Place),
+    Queued(&'a Bytes),
+}
 
-    fn len(&self) -> usize {
-        self.stored.map_or(0, |room| room.entries.len()) + self.waiting.len()
-    }
+type Candidate<'a> = (Header<'a>, Body<'a>);
 
-    fn get(&self, at: usize) -> Option<Piece<'a>> {
-        let stored = self.stored.map_or(0, |room| room.entries.len());
-        match at.checked_sub(stored) {
-            None => self.stored?.entries.get(at).map(Piece::Stored),
-            Some(at) => self.waiting.get(at).map(Piece::Waiting),
-        }
-    }
+fn candidate<'a>(slot: &'a Slot, entry: &Entry) -> Candidate<'a> {
+    (slot.header(entry), Body::Stored(entry.place))
+}
 
-    fn first_n(&self, at: usize) -> u64 {
-        match self.get(at) {
-            Some(Piece::Stored(entry)) => entry.first_n,
-            Some(Piece::Waiting(section)) => section.first_n(),
-            None => u64::MAX,
-        }
-    }
+/// The records of a page. The bodies of the stored ones are still empty.
+#[derive(Default)]
+struct Selection {
+    records: Vec<Record>,
+    /// Position in `records`, length and place of each body that has to be read.
+    stored: Vec<(usize, u32, Place)>,
+    bytes: usize,
+    damaged: u64,
+}
 
-    fn count(&self, at: usize) -> u64 {
-        match self.get(at) {
-            Some(Piece::Stored(entry)) => u64::from(entry.count),
-            Some(Piece::Waiting(section)) => size(section.records().len()),
-            None => 0,
-        }
-    }
-
-    /// Whether sections stand in another order than their numbers.
-    fn overlap(&self) -> bool {
-        let mut last = self.stored.map_or(0, |room| room.last_n);
-        let waiting_overlap = self.waiting.iter().any(|section| {
-            let overlaps = section.first_n() <= last && last > 0;
-            last = last.max(section.last_n());
-            overlaps
-        });
-        waiting_overlap || self.stored.is_some_and(|room| room.overlaps)
-    }
-
-    /// How many pieces begin at or below `n`, given that they stand in order.
-    fn up_to(&self, n: u64) -> usize {
-        let stored = self.stored.map_or(0, |room| room.entries.partition_point(|entry| entry.first_n <= n));
-        let whole = self.stored.is_none_or(|room| stored == room.entries.len());
-        let waiting = self.waiting.partition_point(|section| section.first_n() <= n);
-        if whole { stored + waiting } else { stored }
-    }
-
-    /// The sections, visited from the asked end, in one collector.
-    fn collect<'q>(&self, query: &'q Query, after: u64, damaged: &mut u64) -> Result<Collector<'q>, EngineError> {
-        let mut collector = Collector::new(query, after);
-        let overlap = self.overlap();
-        let range = if overlap { 0..self.len() } else { self.up_to(after).saturating_sub(1)..self.up_to(query.upto) };
-        for step in 0..range.len() {
-            let at = if query.newest { range.end - 1 - step } else { range.start + step };
-            let nearest = if query.newest { self.first_n(at + 1).saturating_sub(1) } else { self.first_n(at) };
-            if !overlap && collector.rejects(nearest) {
-                break;
+impl Selection {
+    /// Adds a record, or counts it and returns false if it is known to be damaged.
+    fn push(&mut self, index: &Index, (header, body): Candidate<'_>) -> bool {
+        let body = match body {
+            Body::Stored(place) if index.segments().damaged().contains(&place) => {
+                self.damaged += 1;
+                return false;
             }
-            match self.section(at) {
-                Ok(section) => collector.add(at, section),
-                Err(EngineError::Damaged(_)) => {
-                    *damaged += 1;
-                    if !collector.is_empty() {
-                        collector.more();
-                        break;
-                    }
+            Body::Stored(place) => {
+                self.stored.push((self.records.len(), header.len, place));
+                Bytes::new()
+            }
+            Body::Queued(body) => body.clone(),
+        };
+        let previous = self.records.last().map(|record| &record.room).filter(|room| *room == header.room);
+        let room = previous.cloned().unwrap_or_else(|| Bytes::copy_from_slice(header.room));
+        self.bytes += crate::codec::to_usize(header.len);
+        self.records.push(Record { slot: header.slot, room, n: header.n, time_ms: header.time_ms, body });
+        true
+    }
+
+    fn is_full(&self, max_bytes: usize) -> bool {
+        !self.records.is_empty() && (self.bytes >= max_bytes || self.records.len() >= SCAN_RECORDS_MAX)
+    }
+}
+
+/// One request against a disk and the queue.
+pub(crate) struct Reading<'a> {
+    pub(crate) disk: &'a Disk,
+    pub(crate) queued: Queued<'a>,
+    /// Called with the number of records that were newly found to be damaged.
+    pub(crate) on_damage: &'a dyn Fn(usize),
+}
+
+impl Reading<'_> {
+    pub(crate) fn read(&self, query: &Query) -> Result<Page, Fault> {
+        let concerns_room = |write: &Write| {
+            write.slot() == query.slot && write.message().is_none_or(|record| record.room == query.room)
+        };
+        let (mut selection, (more, trimmed_through)) = self.fetch(|index, selection| {
+            let more = select_room(index, &Overlay::of((self.queued)(&concerns_room)), query, selection);
+            (more, index.slot(query.slot).map_or(0, |slot| slot.state().trimmed))
+        })?;
+        if query.newest {
+            selection.records.reverse();
+        }
+        Ok(Page { records: selection.records, more, damaged: selection.damaged, trimmed_through })
+    }
+
+    pub(crate) fn scan_slot(&self, slot: u16, after: Cursor, max_bytes: usize) -> Result<ScanPage, Fault> {
+        let Some(from) = u64::from(after).checked_add(1) else { return Ok(ScanPage::default()) };
+        let (selection, last) = self.fetch(|index, selection| {
+            let overlay = Overlay::of((self.queued)(&|write| write.slot() == slot));
+            select_slot(index, &overlay, slot, from..u64::MAX, max_bytes, selection)
+        })?;
+        Ok(ScanPage { records: selection.records, next: last.map(Cursor::from), damaged: selection.damaged })
+    }
+
+    pub(crate) fn scan(&self, wanted: &dyn Fn(u16) -> bool, at: Cursor, max_bytes: usize) -> Result<ScanPage, Fault> {
+        let (at, offsets) = (u64::from(at), (1 << OFFSET_BITS) - 1);
+        let first = u16::try_from(at >> OFFSET_BITS).unwrap_or(u16::MAX);
+        let (selection, next) = self.fetch(|index, selection| {
+            let used = index.slots().iter().filter(|slot| slot.entries().last().is_some());
+            let mut slots: BTreeMap<u16, Vec<Write>> = used.map(|slot| (slot.number(), Vec::new())).collect();
+            (self.queued)(&|_| true).into_iter().for_each(|write| slots.entry(write.slot()).or_default().push(write));
+            for (slot, queued) in slots.split_off(&first).into_iter().filter(|(slot, _)| wanted(*slot)) {
+                let start = u64::from(slot) << OFFSET_BITS;
+                if selection.is_full(max_bytes) {
+                    return Some(start);
                 }
-                Err(error) => return Err(error),
+                let from = if slot == first { at & offsets } else { 0 };
+                if let Some(last) = select_slot(index, &Overlay::of(queued), slot, from..offsets, max_bytes, selection)
+                {
+                    return Some(start + last + 1);
+                }
             }
-        }
-        Ok(collector)
+            None
+        })?;
+        Ok(ScanPage { records: selection.records, next: next.map(Cursor::from), damaged: selection.damaged })
     }
 
-    /// The position behind which the newest `keep` records are; 0 when there are not more.
-    fn floor(&self, query: &Query, damaged: &mut u64) -> Result<u64, EngineError> {
-        let keep = size(query.keep);
-        let waiting: usize = self.waiting.iter().map(|section| section.records().len()).sum();
-        if self.stored.map_or(0, |room| room.count) + size(waiting) <= keep {
-            return Ok(0);
-        }
-        if self.overlap() {
-            let newest =
-                Query { upto: u64::MAX, limit: query.keep, max_bytes: usize::MAX, newest: true, ..query.clone() };
-            let page = self.collect(&newest, 0, damaged)?.page(0, 0);
-            return Ok(page.records.first().map_or(u64::MAX, |record| record.n - 1));
-        }
-        let mut seen = 0;
-        for at in (0..self.len()).rev() {
-            seen += self.count(at);
-            if seen < keep {
-                continue;
-            }
-            let skip = usize::try_from(seen - keep).unwrap_or(usize::MAX);
-            if skip == 0 {
-                return Ok(self.first_n(at).saturating_sub(1));
-            }
-            return match self.section(at) {
-                Ok(section) => Ok(section.records().get(skip - 1).map_or(0, |record| record.n)),
-                Err(EngineError::Damaged(_)) => Ok(self.first_n(at).saturating_sub(1)),
-                Err(error) => Err(error),
+    /// Selects records and reads their bodies, until all of them are intact.
+    fn fetch<T>(&self, select: impl Fn(&Index, &mut Selection) -> T) -> Result<(Selection, T), Fault> {
+        loop {
+            let mut selection = Selection::default();
+            let extra = select(&*self.disk.index()?, &mut selection);
+            let located = |(at, len, place): &(usize, u32, Place)| {
+                (Header { len: *len, ..write::header(&selection.records[*at]) }, *place)
             };
-        }
-        Ok(0)
-    }
-
-    fn section(&self, at: usize) -> Result<Section, EngineError> {
-        match self.get(at) {
-            Some(Piece::Stored(entry)) => self.disk.section(entry),
-            Some(Piece::Waiting(section)) => Ok(section.clone()),
-            None => Err(EngineError::Damaged("the index names a section that does not exist".to_owned())),
+            let wanted: Vec<_> = selection.stored.iter().map(located).collect();
+            let stored = match self.disk.read_stored(&wanted) {
+                Ok(stored) => stored,
+                Err(fault) => {
+                    let index = self.disk.index()?;
+                    if wanted.iter().all(|(_, place)| index.segments().is_live(*place)) {
+                        return Err(fault);
+                    }
+                    continue;
+                }
+            };
+            let broken = wanted.iter().zip(&stored).filter(|((header, _), stored)| !header.matches(stored));
+            let broken: Vec<Place> = broken.map(|((_, place), _)| *place).collect();
+            if broken.is_empty() {
+                for ((at, ..), stored) in selection.stored.iter().zip(stored) {
+                    selection.records[*at].body = stored.slice(CHECKSUM_BYTES..);
+                }
+                return Ok((selection, extra));
+            }
+            let mut index = self.disk.index()?;
+            let found = broken.into_iter().filter(|place| index.segments_mut().mark_damaged(*place)).count();
+            drop(index);
+            if found > 0 {
+                (self.on_damage)(found);
+            }
         }
     }
 }
 
-fn size(len: usize) -> u64 {
-    u64::try_from(len).unwrap_or(u64::MAX)
+/// Selects the records of a query, starting at the requested end. Returns whether the range holds more.
+fn select_room(index: &Index, overlay: &Overlay, query: &Query, selection: &mut Selection) -> bool {
+    let room = index.slot(query.slot).and_then(|slot| Some((slot, slot.rooms().number(&query.room)?)));
+    let descending = |upto: u64| {
+        let stored = room
+            .into_iter()
+            .flat_map(move |(slot, room)| slot.entries().descending(upto, room).map(|entry| candidate(slot, &entry)));
+        let all = overlay.merge(stored, overlay.records.range(..=upto).rev(), true);
+        all.take_while(|(header, _)| header.n > query.after)
+    };
+    let count = room.map_or(0, |(slot, room)| slot.rooms().records(room)) + overlay.records.len();
+    let is_limited = count > query.keep;
+    let candidates: Box<dyn Iterator<Item = Candidate<'_>>> = if query.newest {
+        let kept = descending(if is_limited { u64::MAX } else { query.upto }).take(query.keep);
+        Box::new(kept.skip_while(|(header, _)| header.n > query.upto))
+    } else {
+        let newest_dropped = is_limited.then(|| descending(u64::MAX).nth(query.keep)).flatten();
+        let Some(from) = newest_dropped.map_or(query.after, |(header, _)| header.n).checked_add(1) else {
+            return false;
+        };
+        let stored = room.into_iter().flat_map(move |(slot, room)| {
+            slot.entries().ascending(from, Some(room)).map(|entry| candidate(slot, &entry))
+        });
+        let all = overlay.merge(stored, overlay.records.range(from..), false);
+        Box::new(all.take_while(|(header, _)| header.n <= query.upto))
+    };
+    for candidate in candidates {
+        let is_first = selection.records.is_empty();
+        let is_too_large = selection.bytes + crate::codec::to_usize(candidate.0.len) > query.max_bytes && !is_first;
+        if selection.records.len() >= query.limit || is_too_large || !selection.push(index, candidate) && !is_first {
+            return true;
+        }
+    }
+    false
+}
+
+/// Selects the records of a slot from `offsets.start` on. If the page fills up before the slot ends, it returns the last
+/// offset in the page. A page ends only after an offset below `offsets.end`, and never between two records of one offset.
+fn select_slot(
+    index: &Index,
+    overlay: &Overlay,
+    slot: u16,
+    offsets: std::ops::Range<u64>,
+    max_bytes: usize,
+    selection: &mut Selection,
+) -> Option<u64> {
+    let from = offsets.start;
+    let stored = index.slot(slot).into_iter();
+    let stored = stored.flat_map(|slot| slot.entries().ascending(from, None).map(|entry| candidate(slot, &entry)));
+    let mut last = None;
+    for candidate in overlay.merge(stored, overlay.records.range(from..), false) {
+        if selection.is_full(max_bytes) && last.is_some_and(|last| last < candidate.0.n && last < offsets.end) {
+            return last;
+        }
+        last = Some(candidate.0.n);
+        selection.push(index, candidate);
+    }
+    None
 }

@@ -1,274 +1,196 @@
-//! The engine on disk: sled 0.34.7, named in this file only.
+//! sled 0.34.7, which no other file names.
 //!
-//! Invariants, each the answer to a measured fault of sled:
-//! - Every call runs inside `catch_unwind`: sled panics on some damaged files.
-//! - Buckets are trees and are dropped whole: deleting single keys costs several times the live space.
-//! - Values are below [`PIECE_BYTES`]: larger blocks are written in pieces, all or none. Large values make sled write files
-//!   beside its log, which it does not sync, and take six times their size (measured).
-//! - Nobody but `sync` flushes (`flush_every_ms(None)`), and `flush_async` is never called: it deadlocks.
-//! - Its flush writes and waits for the data (`sync_file_range`), but not for the length of the file: that is enough for a
-//!   kill and too little for a power cut, so `sync` asks the system once more.
-//! - Sled never sees a full disk if we can help it: after a failed write its handle is dead, and dropping it may wait
-//!   for ever while it holds the lock on its files (seen on a full file system). So a commit begins only with room.
-//! - What it opens is compared with what was synced ([`Seal`]): damage may take it back to an older state without a word.
-//! - Values are borrowed for one call and never held: a held value pins a whole page in memory.
+//! Invariants, each the answer to a fault of sled:
+//! - Every call runs inside `catch_unwind`, and an open runs on a helper thread: on damaged files sled panics or hangs.
+//! - There is no background flush, and callers flush after every few dozen kilobytes. With many write buffers in flight, all
+//!   I/O threads of sled can wait for the segment lock while its holder waits for a truncation that is queued behind them.
+//! - Its flush does not make the length of the file durable, so [`Database::sync`] syncs the file once more.
 
 use std::{
-    collections::{BTreeMap, BTreeSet},
-    convert::Infallible,
-    fs::File,
+    collections::BTreeMap,
+    fs::{self, File},
     io::{self, ErrorKind},
     ops::ControlFlow,
     panic::{AssertUnwindSafe, catch_unwind},
     path::{Path, PathBuf},
+    sync::mpsc::{self, RecvTimeoutError},
+    thread,
+    time::Duration,
 };
 
-use bytes::Bytes;
-use sled::{
-    Transactional,
-    transaction::{ConflictableTransactionError, TransactionError},
-};
+use crate::{clock, error::Fault};
 
-use crate::{
-    directory::is_at,
-    engine::{HistoryStore, Visit},
-    error::EngineError,
-    key::{BlockId, KEY_BYTES},
-    retention::Bucket,
-    seal::Seal,
-};
+/// The file that holds the data of a database.
+pub(crate) const MAIN_FILE: &str = "db";
+/// The file that holds its settings.
+pub(crate) const SETTINGS_FILE: &str = "conf";
+/// The size of sled's own segments unless it is configured.
+pub(crate) const DEFAULT_SEGMENT_BYTES: usize = 512 * 1024;
 
-const META_TREE: &str = "meta";
-/// Holds nothing but the seal. Versions that know none never look here.
-const SEAL_TREE: &str = "seal";
-/// Free space below which no commit is begun: a full queue of 8 MiB, four times over.
-const HEADROOM_BYTES: u64 = 32 * 1024 * 1024;
+/// A handle that was dropped keeps its lock until the threads of sled are done with it.
+const LOCK_RETRIES: u32 = 200;
+const LOCK_RETRY_PAUSE: Duration = Duration::from_millis(10);
+/// A disk that needs longer for one small sync explains a slow open.
+const RESPONSIVE: Duration = Duration::from_millis(500);
 
-/// What a value may take. Ten of them, which is what sled gathers before it writes a node of the tree anew, stay below the
-/// size from which it puts the node into a file of its own.
-const PIECE_BYTES: usize = 9 * 1024;
-/// Length of the key of a piece: the block, and the number of the piece.
-const PIECE_KEY_BYTES: usize = KEY_BYTES + 4;
+/// A key with its new value, or `None` to remove it.
+pub(crate) type Change<'a> = (&'a [u8], Option<&'a [u8]>);
+/// Receives keys and values while they are borrowed from sled.
+pub(crate) type Visit<'a> = &'a mut dyn FnMut(&[u8], &[u8]) -> Result<ControlFlow<()>, Fault>;
 
-/// The file that holds nearly everything.
-const MAIN_FILE: &str = "db";
+/// How to open a database.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Options {
+    pub(crate) segment_bytes: usize,
+    pub(crate) cache_bytes: u64,
+    /// An open that takes longer on a responsive disk is taken to hang on damaged files.
+    pub(crate) timeout: Duration,
+}
 
-/// An open database and its trees.
-pub(crate) struct SledEngine {
+/// An open database.
+pub(crate) struct Database {
     dir: PathBuf,
-    /// The main file, opened once more to be synced.
-    main: File,
-    db: sled::Db,
-    meta: sled::Tree,
-    sealed: sled::Tree,
-    /// The small table, and the keys in it that changed since the last sync.
-    table: BTreeMap<Bytes, Bytes>,
-    changed: BTreeSet<Bytes>,
-    seal: Seal,
-    buckets: BTreeMap<Bucket, sled::Tree>,
+    /// `None` only while it is dropped.
+    db: Option<sled::Db>,
 }
 
-impl SledEngine {
-    /// Opens or creates the database in `dir`. May take seconds, or for ever on a damaged file: call it where that is
-    /// allowed.
-    pub(crate) fn open(dir: &Path, cache_bytes: u64) -> Result<SledEngine, EngineError> {
-        let (db, meta, sealed, buckets, table, left) = guard(|| {
-            let db = sled::Config::new().path(dir).cache_capacity(cache_bytes).flush_every_ms(None).open()?;
-            let copy =
-                |(key, value): (sled::IVec, sled::IVec)| (Bytes::copy_from_slice(&key), Bytes::copy_from_slice(&value));
-            let (meta, sealed) = (db.open_tree(META_TREE)?, db.open_tree(SEAL_TREE)?);
-            let table = meta.iter().map(|item| item.map(copy)).collect::<Result<_, _>>()?;
-            let left = sealed.get(SEAL_TREE)?;
-            let mut buckets = BTreeMap::new();
-            for name in db.tree_names() {
-                if let Some(bucket) = std::str::from_utf8(&name).ok().and_then(Bucket::from_name) {
-                    buckets.insert(bucket, db.open_tree(&name)?);
-                }
+impl Database {
+    /// Opens or creates the database in `dir`.
+    pub(crate) fn open(dir: &Path, options: Options) -> Result<Database, Fault> {
+        let (sender, receiver) = mpsc::sync_channel(1);
+        let path = dir.to_path_buf();
+        thread::Builder::new().name("store-open".to_owned()).spawn(move || drop(sender.send(open(&path, options))))?;
+        let mut was_responsive = false;
+        loop {
+            match receiver.recv_timeout(options.timeout / 2) {
+                Ok(db) => return Ok(Database { dir: dir.to_path_buf(), db: Some(db?) }),
+                Err(RecvTimeoutError::Timeout) if !is_responsive(dir)? => was_responsive = false,
+                Err(RecvTimeoutError::Timeout) if !was_responsive => was_responsive = true,
+                Err(_) => return Err(Fault::Damaged(format!("sled did not open within {:?}", options.timeout))),
             }
-            Ok((db, meta, sealed, buckets, table, left))
-        })?
-        .map_err(translate)?;
-        let main = File::open(dir.join(MAIN_FILE)).map_err(EngineError::Environment)?;
-        let seal = Seal::check(dir, left.as_deref(), &table)?;
-        let (dir, changed) = (dir.to_path_buf(), BTreeSet::new());
-        Ok(SledEngine { dir, main, db, meta, sealed, table, changed, seal, buckets })
-    }
-
-    fn tree(&mut self, bucket: Bucket) -> Result<sled::Tree, EngineError> {
-        if let Some(tree) = self.buckets.get(&bucket) {
-            return Ok(tree.clone());
         }
-        let tree = guard(|| self.db.open_tree(bucket.name()))?.map_err(translate)?;
-        self.buckets.insert(bucket, tree.clone());
-        Ok(tree)
     }
-}
 
-impl HistoryStore for SledEngine {
-    fn check_room(&self) -> Result<(), EngineError> {
-        // Sled goes on writing into files that nobody will find again.
-        if !is_at(&self.main, &self.dir.join(MAIN_FILE)) {
-            return Err(EngineError::Gone);
+    pub(crate) fn dir(&self) -> &Path {
+        &self.dir
+    }
+
+    pub(crate) fn tree_names(&self) -> Result<Vec<String>, Fault> {
+        self.call(|db| Ok(db.tree_names().iter().map(|name| String::from_utf8_lossy(name).into_owned()).collect()))
+    }
+
+    /// Visits the rows of a tree in order, from the key `from` on, until `visit` breaks.
+    pub(crate) fn scan(&self, tree: &str, from: &[u8], visit: Visit<'_>) -> Result<(), Fault> {
+        let mut rows = self.call(|db| Ok(db.open_tree(tree)?.range(from..)))?;
+        while let Some((key, value)) = guard(|| rows.next().transpose())? {
+            if visit(&key, &value)?.is_break() {
+                break;
+            }
         }
-        let free = free(&self.dir).map_err(EngineError::Environment)?;
-        if free < HEADROOM_BYTES { Err(EngineError::Full) } else { Ok(()) }
-    }
-
-    fn buckets(&self) -> Result<Vec<Bucket>, EngineError> {
-        Ok(self.buckets.keys().copied().collect())
-    }
-
-    fn scan(&self, bucket: Bucket, from: BlockId, visit: &mut Visit<'_>) -> Result<(), EngineError> {
-        let Some(tree) = self.buckets.get(&bucket) else { return Ok(()) };
-        guard(|| {
-            let mut whole = Vec::new();
-            for item in tree.range(piece_key(from, 0)..) {
-                let (key, piece) = item.map_err(translate)?;
-                let id = key.get(..KEY_BYTES).and_then(BlockId::decode);
-                let id = id.ok_or_else(|| EngineError::Damaged(format!("key {key:?}")))?;
-                whole.extend_from_slice(&piece);
-                if piece.len() < PIECE_BYTES {
-                    if let ControlFlow::Break(()) = visit(id, &whole)? {
-                        break;
-                    }
-                    whole.clear();
-                }
-            }
-            Ok(())
-        })?
-    }
-
-    fn block(&self, bucket: Bucket, id: BlockId, visit: &mut dyn FnMut(&[u8])) -> Result<(), EngineError> {
-        let Some(tree) = self.buckets.get(&bucket) else { return Ok(()) };
-        guard(|| {
-            let mut whole = Vec::new();
-            for number in 0.. {
-                let Some(piece) = tree.get(piece_key(id, number)).map_err(translate)? else { break };
-                if piece.len() < PIECE_BYTES && whole.is_empty() {
-                    visit(&piece);
-                    break;
-                }
-                whole.extend_from_slice(&piece);
-                if piece.len() < PIECE_BYTES {
-                    visit(&whole);
-                    break;
-                }
-            }
-            Ok(())
-        })?
-    }
-
-    fn put_block(&mut self, bucket: Bucket, id: BlockId, value: &[u8]) -> Result<(), EngineError> {
-        self.seal.note_block(id);
-        let tree = self.tree(bucket)?;
-        guard(|| {
-            if value.len() < PIECE_BYTES {
-                return tree.insert(piece_key(id, 0), value).map(drop);
-            }
-            let mut batch = sled::Batch::default();
-            // The piece that is not full ends the block, so there is always one.
-            let pieces = value.chunks(PIECE_BYTES).chain(value.len().is_multiple_of(PIECE_BYTES).then_some(&[][..]));
-            (0_u32..).zip(pieces).for_each(|(number, piece)| batch.insert(&piece_key(id, number), piece));
-            tree.apply_batch(batch)
-        })?
-        .map_err(translate)
-    }
-
-    fn drop_bucket(&mut self, bucket: Bucket) -> Result<(), EngineError> {
-        self.buckets.remove(&bucket);
-        guard(|| self.db.drop_tree(bucket.name()).map(drop))?.map_err(translate)
-    }
-
-    fn meta(&self) -> Result<Vec<(Bytes, Bytes)>, EngineError> {
-        Ok(self.table.iter().map(|(key, value)| (key.clone(), value.clone())).collect())
-    }
-
-    fn put_meta(&mut self, key: &[u8], value: Option<&[u8]>) -> Result<(), EngineError> {
-        let key = Bytes::copy_from_slice(key);
-        match value {
-            Some(value) => drop(self.table.insert(key.clone(), Bytes::copy_from_slice(value))),
-            None => drop(self.table.remove(&key)),
-        }
-        self.changed.insert(key);
         Ok(())
     }
 
-    fn sync(&mut self) -> Result<(), EngineError> {
-        let seal = self.seal.next(&self.table);
-        guard(|| {
-            // Both or neither, or a kill in between would look like damage.
-            (&self.meta, &self.sealed).transaction(|(meta, sealed)| {
-                for key in &self.changed {
-                    match self.table.get(key) {
-                        Some(value) => meta.insert(&key[..], &value[..])?,
-                        None => meta.remove(&key[..])?,
-                    };
-                }
-                sealed.insert(SEAL_TREE, &seal[..])?;
-                Ok::<(), ConflictableTransactionError<Infallible>>(())
-            })?;
-            self.db.flush().map_err(TransactionError::Storage)
-        })?
-        .map_err(|error| match error {
-            TransactionError::Storage(error) => translate(error),
-            TransactionError::Abort(never) => match never {},
+    /// All rows of a tree.
+    pub(crate) fn rows(&self, tree: &str) -> Result<BTreeMap<Vec<u8>, Vec<u8>>, Fault> {
+        let mut rows = BTreeMap::new();
+        self.scan(tree, &[], &mut |key, value| {
+            rows.insert(key.to_vec(), value.to_vec());
+            Ok(ControlFlow::Continue(()))
         })?;
-        self.changed.clear();
-        self.main.sync_data().map_err(EngineError::Environment)?;
-        self.seal.set_mark()
+        Ok(rows)
     }
 
-    fn last_synced(&self) -> BlockId {
-        self.seal.last_block()
+    /// Applies all changes atomically and flushes them.
+    pub(crate) fn apply(&self, tree: &str, changes: &[Change<'_>]) -> Result<(), Fault> {
+        let mut batch = sled::Batch::default();
+        for (key, value) in changes {
+            match value {
+                Some(value) => batch.insert(*key, *value),
+                None => batch.remove(*key),
+            }
+        }
+        self.call(|db| db.open_tree(tree)?.apply_batch(batch).and_then(|()| db.flush()).map(drop))
     }
 
-    fn dir(&self) -> Option<&Path> {
-        Some(&self.dir)
+    /// Inserts rows one by one and flushes them. Unlike a batch, this lets sled reuse its space as it goes.
+    pub(crate) fn insert(&self, tree: &str, rows: &[(&[u8], &[u8])]) -> Result<(), Fault> {
+        self.call(|db| {
+            let tree = db.open_tree(tree)?;
+            rows.iter().try_for_each(|(key, value)| tree.insert(key, *value).map(drop))?;
+            db.flush().map(drop)
+        })
     }
 
-    fn disk_bytes(&self) -> u64 {
-        guard(|| self.db.size_on_disk()).ok().and_then(Result::ok).unwrap_or(0)
+    /// Makes what was flushed durable.
+    pub(crate) fn sync(&self) -> Result<(), Fault> {
+        Ok(File::open(self.dir.join(MAIN_FILE))?.sync_data()?)
     }
 
-    fn free_bytes(&self) -> u64 {
-        free(&self.dir).unwrap_or(0)
+    /// Closes a database that has not failed, and waits for that.
+    pub(crate) fn close(mut self) -> Result<(), Fault> {
+        let db = self.db.take();
+        guard(|| {
+            drop(db);
+            Ok(())
+        })
+    }
+
+    fn call<T>(&self, call: impl FnOnce(&sled::Db) -> sled::Result<T>) -> Result<T, Fault> {
+        let db = self.db.as_ref().ok_or(Fault::Abandoned)?;
+        guard(|| call(db))
     }
 }
 
-/// Bytes of the volume that we may still take.
-fn free(dir: &Path) -> io::Result<u64> {
-    let disk = rustix::fs::statvfs(dir)?;
-    Ok(disk.f_bavail.saturating_mul(disk.f_frsize))
+impl Drop for Database {
+    /// After an error sled may block for ever while it is dropped, so a helper thread does that.
+    fn drop(&mut self) {
+        if let Some(db) = self.db.take() {
+            drop(thread::Builder::new().name("store-discard".to_owned()).spawn(move || drop(db)));
+        }
+    }
 }
 
-fn piece_key(id: BlockId, piece: u32) -> [u8; PIECE_KEY_BYTES] {
-    let mut key = [0; PIECE_KEY_BYTES];
-    key[..KEY_BYTES].copy_from_slice(&id.encode());
-    key[KEY_BYTES..].copy_from_slice(&piece.to_be_bytes());
-    key
+fn open(dir: &Path, options: Options) -> Result<sled::Db, Fault> {
+    for _ in 0..LOCK_RETRIES {
+        let config = sled::Config::new().path(dir).segment_size(options.segment_bytes);
+        match guard(|| config.cache_capacity(options.cache_bytes).flush_every_ms(None).open()) {
+            Err(Fault::Busy) => thread::sleep(LOCK_RETRY_PAUSE),
+            opened => return opened,
+        }
+    }
+    Err(Fault::Busy)
 }
 
-/// Runs a call into sled and turns a panic into an error. Unwind safety: after an error the engine is only dropped.
-fn guard<T>(call: impl FnOnce() -> T) -> Result<T, EngineError> {
-    catch_unwind(AssertUnwindSafe(call)).map_err(|panic| {
+fn is_responsive(dir: &Path) -> io::Result<bool> {
+    let (start, probe) = (clock::now(), dir.join("probe"));
+    fs::write(&probe, b"probe")?;
+    File::open(&probe)?.sync_all()?;
+    fs::remove_file(&probe)?;
+    Ok(clock::now().saturating_duration_since(start) < RESPONSIVE)
+}
+
+/// Runs a call into sled and turns a panic into damage. After an error the database is only dropped, which is unwind safe.
+fn guard<T>(call: impl FnOnce() -> sled::Result<T>) -> Result<T, Fault> {
+    let outcome = catch_unwind(AssertUnwindSafe(call)).map_err(|panic| {
         let text = panic.downcast_ref::<String>().map(String::as_str);
         let text = text.or_else(|| panic.downcast_ref::<&str>().copied()).unwrap_or("no message");
-        EngineError::Panicked(text.to_owned())
-    })
+        Fault::Damaged(format!("sled panicked: {text}"))
+    });
+    outcome?.map_err(translate)
 }
 
-/// Sled reports its own findings (short files, bad checksums) as I/O errors of a few kinds, beside those of the system.
+/// sled reports its own findings (short files, bad checksums) as I/O errors of a few kinds, beside those of the system.
 /// It clones errors without their system number, so the kind decides. A lock that is still held is known by its text
 /// (the version is pinned).
-fn translate(error: sled::Error) -> EngineError {
+fn translate(error: sled::Error) -> Fault {
     match error {
-        sled::Error::Io(error) if error.to_string().contains("could not acquire lock") => EngineError::Busy,
-        sled::Error::Io(error) if !is_finding(&error) => EngineError::Environment(error),
+        sled::Error::Io(error) if error.to_string().contains("could not acquire lock") => Fault::Busy,
+        sled::Error::Io(error) if !is_finding(&error) => Fault::Io(error),
         damage @ (sled::Error::Io(_)
         | sled::Error::Corruption { .. }
         | sled::Error::CollectionNotFound(_)
         | sled::Error::Unsupported(_)
-        | sled::Error::ReportableBug(_)) => EngineError::Damaged(damage.to_string()),
+        | sled::Error::ReportableBug(_)) => Fault::Damaged(damage.to_string()),
     }
 }
 
@@ -284,17 +206,16 @@ mod tests {
     #[test]
     fn a_full_disk_is_not_damage_even_when_sled_cloned_the_error() {
         let full = sled::Error::Io(io::Error::from_raw_os_error(28));
-        assert!(matches!(translate(full.clone()), EngineError::Environment(_)));
-        assert!(matches!(translate(full), EngineError::Environment(_)));
+        assert!(matches!(translate(full.clone()), Fault::Io(_)));
+        assert!(matches!(translate(full), Fault::Io(_)));
         let short = io::Error::new(ErrorKind::UnexpectedEof, "failed to fill whole buffer");
-        assert!(matches!(translate(sled::Error::Io(short)), EngineError::Damaged(_)));
-        let damage = sled::Error::Corruption { at: None, bt: () };
-        assert!(matches!(translate(damage), EngineError::Damaged(_)));
+        assert!(matches!(translate(sled::Error::Io(short)), Fault::Damaged(_)));
+        assert!(matches!(translate(sled::Error::Corruption { at: None, bt: () }), Fault::Damaged(_)));
     }
 
     #[test]
-    fn a_panic_inside_is_an_error() {
-        let caught = guard(|| -> () { panic!("page {} is gone", 7) });
-        assert!(matches!(caught, Err(EngineError::Panicked(text)) if text == "page 7 is gone"));
+    fn a_panic_inside_is_damage() {
+        let caught = guard::<()>(|| panic!("page {} is gone", 7));
+        assert!(matches!(caught, Err(Fault::Damaged(text)) if text.ends_with("page 7 is gone")));
     }
 }

@@ -1,4 +1,4 @@
-//! Counters of the store, written by its thread and read by anyone.
+//! Counters of the store, which any thread may read.
 //!
 //! Invariant: every counter only rises, except the gauges, which say so.
 
@@ -19,9 +19,9 @@ pub struct Stats {
     pub appended_bytes: u64,
     /// Gauge: bytes accepted and not yet durable, with bookkeeping.
     pub queue_bytes: u64,
-    /// Gauge: bytes of blocks that retention keeps, and of the index to them.
+    /// Gauge: bytes that live records take in the files, with their keys and checksums.
     pub live_bytes: u64,
-    /// Gauge: bytes the files take, refreshed every half a minute.
+    /// Gauge: bytes the files take, refreshed every second.
     pub disk_bytes: u64,
     /// Gauge: bytes that are free on their volume, likewise; 0 in memory.
     pub free_bytes: u64,
@@ -31,17 +31,17 @@ pub struct Stats {
     pub commit_micros: u64,
     /// The longest commit so far, in microseconds.
     pub commit_max_micros: u64,
-    /// Errors of the engine, each followed by attempts to open it again.
+    /// Errors of the disk, each followed by attempts to open it again.
     pub errors: u64,
     /// Times the store was opened again after an error.
     pub reopens: u64,
-    /// Sections that a read met and could not believe; what they held is in no answer.
+    /// Times that a read met a record with a wrong checksum and left it out.
     pub damaged: u64,
     /// Gauge: how long the last open with its verification took, in microseconds.
     pub open_micros: u64,
     /// Reads that were answered, with a page or an error.
     pub reads: u64,
-    /// Buckets that retention dropped.
+    /// Segments that were deleted.
     pub dropped_buckets: u64,
     /// Directories that were moved aside because they were damaged.
     pub quarantines: u64,
@@ -66,6 +66,8 @@ pub(crate) struct Counters {
     pub(crate) reads: AtomicU64,
     pub(crate) dropped_buckets: AtomicU64,
     pub(crate) quarantines: AtomicU64,
+    pub(crate) losses: AtomicU64,
+    pub(crate) stalls: AtomicU64,
 }
 
 impl Counters {

@@ -1,131 +1,165 @@
-//! The handle of the store: hand over and return, never block.
+//! The handle of the store. Its methods queue work and return; only [`open`] and [`Store::close`] block.
 //!
 //! Invariants:
-//! - Commands reach the thread in the order in which they were accepted; a read sees every append accepted before it.
-//! - The channel itself is unbounded; what may be in it is bounded by reservations: `queue_bytes` for appends and metas,
-//!   [`QUEUED_READS_MAX`] for reads. Nothing is accepted without a reservation, and the thread gives each one back.
-//! - The sender is taken away by `close`, so `Close` is the last command and nothing accepted can be behind it.
+//! - Appends, forgets, metas and markers form one log, in the order of acceptance. A crash keeps a prefix of it.
+//! - A read sees every write that was accepted before it, durable or not.
 
 use std::{
+    collections::BTreeMap,
+    fmt,
+    path::PathBuf,
     sync::{
-        Arc, Mutex, PoisonError, RwLock,
-        atomic::{AtomicBool, AtomicUsize, Ordering},
-        mpsc::{self, Sender, SyncSender},
+        Arc, Mutex,
+        atomic::{AtomicU64, Ordering::Relaxed},
+        mpsc::{self, Receiver, RecvTimeoutError},
     },
-    thread::{self, Thread},
     time::Duration,
 };
 
 use bytes::Bytes;
 
 use crate::{
-    AppendError, CloseError, Cursor, Kind, OpenError, Opened, Page, Query, ROOM_BYTES_MAX, ReadError, Record, ScanPage,
-    Stats, clock,
-    intake::Intake,
-    pending::{Write, cost_of, cost_of_mark, cost_of_meta},
-    stats::Counters,
-    supervisor::{self, Started},
-    worker::{COMMIT_BYTES, Worker},
+    AppendError, CloseError, Cursor, Kind, MARKER_BYTES_MAX, OpenError, Opened, Page, Query, ROOM_BYTES_MAX, ReadError,
+    Record, ScanPage, SlotInventory, Stats, Status,
+    budget::Budget,
+    clock::{self, WallClock},
+    directory::Directory,
+    error::Fault,
+    memory::Memory,
+    opening::{Loss, Opener},
+    queue::{Queue, Request, Stop},
+    signal::lock,
+    supervisor::{self, Supervisor},
+    volume::Location,
+    write::Write,
 };
 
-/// Reads that may wait at once. Full policy: refused with [`ReadError::QueueFull`].
-pub const QUEUED_READS_MAX: usize = 1024;
+/// [`Store::close`] gives up when the disk has made no progress for so many seconds.
+const CLOSE_PATIENCE_SECONDS: u32 = 10;
+/// The largest body of a record or value of a meta. It keeps every length on disk within 32 bits.
+const BODY_BYTES_MAX: usize = 1024 * 1024 * 1024;
 
-/// How long [`Store::close`] waits for the last commit.
-const CLOSE_TIMEOUT: Duration = Duration::from_secs(10);
-/// `queue_bytes` above this is cut to it: it bounds every length on disk to 32 bits.
-const QUEUE_BYTES_LIMIT: usize = 1024 * 1024 * 1024;
+/// The settings of a store that do not depend on where it is.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Settings {
+    pub(crate) budget: Budget,
+    pub(crate) commit_interval: Duration,
+    pub(crate) queue_bytes: usize,
+    /// The interval of the watchdog.
+    pub(crate) tick: Duration,
+}
 
-/// Opens the store of `kind` and starts its thread. `now_ms` is Unix milliseconds; the generation is at least that.
+/// Opens the store of `kind` and starts its threads. `now_ms` is the present time in Unix milliseconds: the generation is at
+/// least that, and the clock by which records expire starts there.
 ///
-/// A store that is damaged, of an older layout, or not opened within [`crate::Config::open_timeout`], is moved to
-/// `quarantine-<n>` (the newest two are kept, within `max_bytes`) and an empty one is started: [`Opened::quarantined`] says
-/// so. A disk that cannot be used for now (full, read-only, no permission) is no error: [`Store::status`] is degraded,
-/// [`Opened::heads`] is `None`, and the store opens when it can.
+/// A store of schema 2 or 3 is migrated. One that is damaged is moved to `quarantine-<n>` (the newest two are kept while
+/// `max_bytes` has room for them) and an empty one is started, which [`Opened::quarantined`] reports. A disk that cannot be
+/// used for now (full, read-only, no permission) is no error: [`Store::status`] is degraded, [`Opened::heads`] is `None`,
+/// and the store opens when it can.
 ///
 /// # Errors
 /// See [`OpenError`]; nothing is left running.
 pub fn open(kind: Kind, now_ms: u64) -> Result<Opened, OpenError> {
-    let (commit_interval, queue_bytes) = match &kind {
-        Kind::Sled(config) => (config.commit_interval, config.queue_bytes),
-        Kind::Memory { queue_bytes, .. } => (Duration::from_millis(1), *queue_bytes),
-    };
-    let start = clock::now();
-    let started = supervisor::start(kind, now_ms)?;
-    let opened = spawn(started, commit_interval, queue_bytes)?;
-    opened.store.shared.counters.open_took(clock::now().saturating_duration_since(start));
-    Ok(opened)
-}
-
-/// Starts the thread of a store.
-pub(crate) fn spawn(started: Started, commit_interval: Duration, queue_bytes: usize) -> Result<Opened, OpenError> {
-    let Started { state, opener, generation, clean, heads, meta, quarantined } = started;
-    let (sender, receiver) = mpsc::channel();
-    let shared = Arc::new(Shared::new(queue_bytes.min(QUEUE_BYTES_LIMIT)));
-    shared.counters.quarantines.store(u64::from(quarantined.is_some()), Ordering::Relaxed);
-    let intake = Arc::new(Intake::new(receiver));
-    let worker = Worker::new(Arc::clone(&intake), Arc::clone(&shared), state, opener, commit_interval);
-    let start = |name: &str| thread::Builder::new().name(name.to_owned());
-    let thread = start("store").spawn(move || worker.run()).map_err(OpenError::Thread)?.thread().clone();
-    start("store-journal").spawn(move || intake.keep_journal()).map_err(OpenError::Thread)?;
-    let store = Store { shared, channel: Arc::new(Channel { sender: RwLock::new(Some(sender)), thread }) };
-    Ok(Opened { store, generation, clean, heads, meta, quarantined })
-}
-
-/// Whether the store can be relied upon.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Status {
-    /// Appends are accepted and become durable.
-    Ok,
-    /// The disk is not usable (or the store was closed); what is appended waits. The text is the reason, for people.
-    Degraded(Arc<str>),
-}
-
-/// A cheap handle; clones share one store. When the last one is dropped without [`Store::close`], what was accepted is
-/// still written, without the clean marker.
-#[derive(Clone, Debug)]
-pub struct Store {
-    shared: Arc<Shared>,
-    channel: Arc<Channel>,
-}
-
-/// The way to the thread, which sleeps until its next commit unless it is unparked.
-#[derive(Debug)]
-struct Channel {
-    sender: RwLock<Option<Sender<Command>>>,
-    thread: Thread,
-}
-
-impl Channel {
-    fn take_sender(&self) -> Option<Sender<Command>> {
-        self.sender.write().unwrap_or_else(PoisonError::into_inner).take()
+    let tick = supervisor::TICK;
+    match kind {
+        Kind::Sled(config) => {
+            let dir = config.dir.clone();
+            std::fs::create_dir_all(&dir).map_err(|source| OpenError::Directory { dir: dir.clone(), source })?;
+            let budget = Budget::new(config.retention, config.max_bytes);
+            let settings =
+                Settings { budget, commit_interval: config.commit_interval, queue_bytes: config.queue_bytes, tick };
+            open_at(Box::new(Directory::new(config)), dir, settings, now_ms)
+        }
+        Kind::Memory { retention, max_bytes, queue_bytes } => {
+            let budget = Budget::new(retention, max_bytes);
+            let settings = Settings { budget, commit_interval: Duration::from_millis(1), queue_bytes, tick };
+            open_at(Box::new(Memory::default()), PathBuf::new(), settings, now_ms)
+        }
     }
 }
 
-impl Drop for Channel {
+/// Opens the store at `location`. Errors name it `dir`.
+pub(crate) fn open_at(
+    location: Box<dyn Location>,
+    dir: PathBuf,
+    settings: Settings,
+    now_ms: u64,
+) -> Result<Opened, OpenError> {
+    let (start, clock, progress) = (clock::now(), WallClock::starting_at(now_ms), Arc::default());
+    let mut opener = Opener::new(location, settings.budget, Arc::clone(&progress));
+    let (disk, found) = match opener.open(now_ms) {
+        Ok((disk, found)) => (Ok(disk), Some(found)),
+        Err(Fault::Busy) => return Err(OpenError::Locked { dir }),
+        Err(Fault::Schema { found, supported }) => return Err(OpenError::Schema { dir, found, supported }),
+        Err(fault) => (Err(fault), None),
+    };
+    let generation = opener.generation(now_ms);
+    let quarantined = if let Some(Loss::Quarantined(path)) = opener.take_loss() { Some(path) } else { None };
+    let (has_disk, found) = (found.is_some(), found.unwrap_or_default());
+
+    let (queue, (done, stopped)) = (Arc::<Queue>::default(), mpsc::sync_channel(1));
+    queue.counters.quarantines.store(u64::from(quarantined.is_some()), Relaxed);
+    queue.counters.open_took(clock::now().saturating_duration_since(start));
+    let (queue_bytes, inventory, stopped) = (settings.queue_bytes, found.inventory, Mutex::new(stopped));
+    let store = Store(Arc::new(Handle { queue: Arc::clone(&queue), queue_bytes, inventory, progress, stopped }));
+    Supervisor::new(queue, opener, clock, settings.commit_interval, settings.tick)
+        .and_then(|supervisor| supervisor.spawn(disk, done))
+        .map_err(OpenError::Thread)?;
+    let heads = has_disk.then_some(found.heads);
+    Ok(Opened { store, generation, clean: found.clean, heads, meta: found.meta, quarantined })
+}
+
+/// A cheap handle; clones share one store. When the last one is dropped without [`Store::close`], what was accepted is
+/// still written, but the stop does not count as clean.
+#[derive(Clone)]
+pub struct Store(Arc<Handle>);
+
+struct Handle {
+    queue: Arc<Queue>,
+    queue_bytes: usize,
+    inventory: BTreeMap<u16, SlotInventory>,
+    /// Rises while the disk completes work.
+    progress: Arc<AtomicU64>,
+    stopped: Mutex<Receiver<Result<(), CloseError>>>,
+}
+
+impl Drop for Handle {
     fn drop(&mut self) {
-        drop(self.take_sender());
-        self.thread.unpark();
+        self.queue.stop(Stop::Drop);
+    }
+}
+
+impl fmt::Debug for Store {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Store").field("status", &self.status()).finish_non_exhaustive()
     }
 }
 
 impl Store {
     /// Accepts all of `records` or none. They are visible to reads at once and durable within the commit interval, as
-    /// long as [`Store::status`] stays `Ok`; while it does not, they wait in the queue and are written after the reopen.
+    /// long as [`Store::status`] stays `Ok`; while it does not, they wait in the queue and are written later.
     ///
     /// # Errors
     /// See [`AppendError`]; refused records are dropped, not given back.
     pub fn append(&self, records: Vec<Record>) -> Result<(), AppendError> {
-        let cost = records.iter().map(cost_of).sum();
-        records.iter().try_for_each(|record| check_room(&record.room))?;
-        if records.iter().any(|record| cost_of(record) > self.shared.queue_bytes) {
+        let writes = to_writes(records)?;
+        if writes.iter().any(|write| write.cost() > self.0.queue_bytes) {
             return Err(AppendError::TooLarge);
         }
-        self.submit(cost, Write::Append(records))
+        self.0.queue.push(writes, Some(self.0.queue_bytes))
     }
 
-    /// Asks for records of a room. `reply` is called on the store's thread: hand the page on and return. It is called
-    /// exactly once if this returned `Ok`, and never otherwise.
+    /// Like [`Store::append`], but the queue has no limit: the caller applies backpressure from [`Store::queued_bytes`].
+    /// A record that is larger than the whole store is evicted at once, with the earlier records of its room.
+    ///
+    /// # Errors
+    /// [`AppendError::Closed`], or a record has an invalid room key or a body over 1 GiB.
+    pub fn append_unbounded(&self, records: Vec<Record>) -> Result<(), AppendError> {
+        self.0.queue.push(to_writes(records)?, None)
+    }
+
+    /// Requests records of a room. `reply` runs on a thread of the store and must not block. It is called exactly once if
+    /// this returned `Ok`, and never otherwise.
     ///
     /// # Errors
     /// [`ReadError::QueueFull`] and [`ReadError::Closed`] at once; [`ReadError::Failed`] only through the reply.
@@ -134,15 +168,14 @@ impl Store {
         query: Query,
         reply: impl FnOnce(Result<Page, ReadError>) + Send + 'static,
     ) -> Result<(), ReadError> {
-        self.ask(Command::Read(query, Box::new(reply)))
+        self.0.queue.push_request(Request::Read(query, Box::new(reply)))
     }
 
-    /// Hands out the records of the slots that `wanted` names, in the order of writing, from `after` on, up to the end of
-    /// the block that brings them to `max_bytes`. What was accepted before is written first. `reply` as in [`Store::read`];
-    /// it counts as a read.
+    /// Requests about `max_bytes` of the live records of the slots that `wanted` selects, by slot and then by `n`, from
+    /// `after` on. `reply` as in [`Store::read`]; a scan counts as a read.
     ///
     /// # Errors
-    /// As [`Store::read`]; [`ReadError::Failed`] also while something that was accepted cannot be written.
+    /// As [`Store::read`].
     pub fn scan(
         &self,
         wanted: impl Fn(u16) -> bool + Send + 'static,
@@ -150,15 +183,15 @@ impl Store {
         max_bytes: usize,
         reply: impl FnOnce(Result<ScanPage, ReadError>) + Send + 'static,
     ) -> Result<(), ReadError> {
-        let wanted = Wanted::Slots(Box::new(wanted));
-        self.ask(Command::Scan(Scan { wanted, after, max_bytes, reply: Box::new(reply) }))
+        self.0.queue.push_request(Request::Scan(Box::new(wanted), after, max_bytes, Box::new(reply)))
     }
 
-    /// [`Store::scan`] of one slot. It reads no more than what the slot has to do with, and a part may end before
-    /// `max_bytes`: only [`ScanPage::next`] says whether it was the last.
+    /// Requests about `max_bytes` of the live records of one slot whose `n` is above `after`, in ascending `n`.
+    /// [`ScanPage::next`] is the last `n` of the page if more follow, and a page never ends between two records with the
+    /// same `n`. The cost is proportional to what is returned.
     ///
     /// # Errors
-    /// As [`Store::scan`].
+    /// As [`Store::read`].
     pub fn scan_slot(
         &self,
         slot: u16,
@@ -166,183 +199,117 @@ impl Store {
         max_bytes: usize,
         reply: impl FnOnce(Result<ScanPage, ReadError>) + Send + 'static,
     ) -> Result<(), ReadError> {
-        let wanted = Wanted::Slot(slot);
-        self.ask(Command::Scan(Scan { wanted, after, max_bytes, reply: Box::new(reply) }))
+        self.0.queue.push_request(Request::ScanSlot(slot, after, max_bytes, Box::new(reply)))
     }
 
-    /// Forgets what was accepted of a room so far: no read shows it from now on, also after a restart once the next commit
-    /// is durable. Its bytes leave the disk with their bucket, when retention says.
+    /// Removes what was accepted of a room so far. No later read returns it, and its space is reclaimed.
     ///
     /// # Errors
     /// See [`AppendError`].
     pub fn forget(&self, slot: u16, room: Bytes) -> Result<(), AppendError> {
         check_room(&room)?;
-        self.submit(cost_of_mark(&room), Write::Forget(slot, room))
+        self.0.queue.push(vec![Write::Forget(slot, room)], Some(self.0.queue_bytes))
     }
 
-    /// As [`Store::forget`], of all rooms of a slot, also those that this store does not know (any more). A full queue does
-    /// not refuse it: what is to be forgotten must not be believed because the disk is slow.
+    /// Like [`Store::forget`], for all rooms of a slot and its marker. A full queue does not refuse it.
     ///
     /// # Errors
     /// [`AppendError::Closed`].
     pub fn forget_slot(&self, slot: u16) -> Result<(), AppendError> {
-        let cost = cost_of_mark(&Bytes::new());
-        self.shared.counters.queue_bytes.fetch_add(cost, Ordering::Relaxed);
-        self.submit_reserved(cost, Write::Forget(slot, Bytes::new()))
+        self.0.queue.push(vec![Write::Forget(slot, Bytes::new())], None)
     }
 
-    /// Remembers `value` for `slot`, replacing the one before; durable with the next commit, after the records accepted
-    /// before it.
+    /// Stores `value` for `slot`, replacing the one before, until the next [`open`] returns it in [`Opened::meta`]. A full
+    /// queue does not refuse it. In a full store it displaces the oldest history.
     ///
     /// # Errors
-    /// See [`AppendError`].
+    /// [`AppendError::Closed`], or [`AppendError::TooLarge`] for more than 1 GiB.
     pub fn put_meta(&self, slot: u16, value: Bytes) -> Result<(), AppendError> {
-        let cost = cost_of_meta(&value);
-        if cost > self.shared.queue_bytes {
-            return Err(AppendError::TooLarge);
-        }
-        self.submit(cost, Write::PutMeta(slot, value))
+        check_len(&value, BODY_BYTES_MAX)?;
+        self.0.queue.push(vec![Write::meta(slot, value)], None)
+    }
+
+    /// Sets the marker of a slot. It survives restarts and crashes until it is replaced or [`Store::forget_slot`] removes it,
+    /// and it never survives a crash without the writes before it. A full queue does not refuse it.
+    ///
+    /// # Errors
+    /// [`AppendError::Closed`], or [`AppendError::TooLarge`] for more than [`MARKER_BYTES_MAX`] bytes.
+    pub fn put_marker(&self, slot: u16, value: Bytes) -> Result<(), AppendError> {
+        check_len(&value, MARKER_BYTES_MAX)?;
+        self.0.queue.push(vec![Write::Marker(slot, value)], None)
+    }
+
+    /// Calls `reply` exactly once: with `true` when everything accepted before is durable, or with `false` if the store is
+    /// closed or degraded, or becomes so. The commit starts without waiting for its interval.
+    ///
+    /// `reply` must not block. It runs on a thread of the store, or inside this call if the answer is already known.
+    pub fn confirm(&self, reply: impl FnOnce(bool) + Send + 'static) {
+        self.0.queue.confirm(Box::new(reply));
+    }
+
+    /// The slots that had live records or a marker when [`open`] returned. It is empty if the disk could not be used then.
+    pub fn inventory(&self) -> BTreeMap<u16, SlotInventory> {
+        self.0.inventory.clone()
+    }
+
+    /// Rises whenever the running store loses durable content other than by retention or a forget: it was quarantined, its
+    /// files were deleted, or a read found damaged records. Costs one atomic load.
+    pub fn losses(&self) -> u64 {
+        self.0.queue.counters.losses.load(Relaxed)
+    }
+
+    /// How often a call into the file system blocked for more than three seconds.
+    pub fn stalls(&self) -> u64 {
+        self.0.queue.counters.stalls.load(Relaxed)
     }
 
     /// For the readiness check and the publish path; costs one atomic load while all is well.
     pub fn status(&self) -> Status {
-        self.shared.status()
+        self.0.queue.status()
     }
 
     /// Bytes accepted and not yet durable, with bookkeeping; costs one atomic load.
     pub fn queued_bytes(&self) -> usize {
-        self.shared.counters.queue_bytes.load(Ordering::Relaxed)
+        self.0.queue.counters.queue_bytes.load(Relaxed)
     }
 
     /// The counters.
     pub fn stats(&self) -> Stats {
-        self.shared.counters.snapshot()
+        self.0.queue.counters.snapshot()
     }
 
-    /// Writes everything accepted, then the clean marker, and ends the thread. Blocks for as long as that takes, at most
-    /// ten seconds. Later appends and reads are refused as closed.
+    /// Writes everything accepted, marks the stop as clean, and ends the threads. It blocks for as long as the disk makes
+    /// progress, and gives up after ten seconds without any. Later appends and reads are refused as closed.
     ///
     /// # Errors
     /// See [`CloseError`]; the store is closed in every case.
     pub fn close(&self) -> Result<(), CloseError> {
-        let (done, finished) = mpsc::sync_channel(1);
-        let sender = self.channel.take_sender().ok_or(CloseError::AlreadyClosed)?;
-        sender.send(Command::Close(done)).map_err(|_| CloseError::AlreadyClosed)?;
-        self.channel.thread.unpark();
-        finished.recv_timeout(CLOSE_TIMEOUT).unwrap_or(Err(CloseError::TimedOut))
-    }
-
-    fn ask(&self, command: Command) -> Result<(), ReadError> {
-        let shared = &self.shared;
-        if !reserve(&shared.queued_reads, 1, QUEUED_READS_MAX) {
-            return Err(ReadError::QueueFull);
+        if !self.0.queue.stop(Stop::Close) {
+            return Err(CloseError::AlreadyClosed);
         }
-        self.send(command).map_err(|()| {
-            shared.queued_reads.fetch_sub(1, Ordering::Relaxed);
-            ReadError::Closed
-        })
-    }
-
-    fn submit(&self, cost: usize, write: Write) -> Result<(), AppendError> {
-        if !reserve(&self.shared.counters.queue_bytes, cost, self.shared.queue_bytes) {
-            return Err(AppendError::QueueFull);
-        }
-        self.submit_reserved(cost, write)
-    }
-
-    fn submit_reserved(&self, cost: usize, write: Write) -> Result<(), AppendError> {
-        self.send(Command::Write(write)).map_err(|()| {
-            self.shared.counters.queue_bytes.fetch_sub(cost, Ordering::Relaxed);
-            AppendError::Closed
-        })
-    }
-
-    fn send(&self, command: Command) -> Result<(), ()> {
-        let can_wait = matches!(command, Command::Write(_)) && self.queued_bytes() < COMMIT_BYTES;
-        let sender = self.channel.sender.read().unwrap_or_else(PoisonError::into_inner);
-        sender.as_ref().ok_or(())?.send(command).map_err(|_| ())?;
-        if !can_wait {
-            self.channel.thread.unpark();
-        }
-        Ok(())
-    }
-}
-
-/// The empty key means a whole slot, and is no room's.
-fn check_room(room: &Bytes) -> Result<(), AppendError> {
-    match room.len() {
-        0 => Err(AppendError::Unnamed),
-        1..=ROOM_BYTES_MAX => Ok(()),
-        _ => Err(AppendError::TooLarge),
-    }
-}
-
-/// What the thread is told.
-pub(crate) enum Command {
-    Write(Write),
-    Read(Query, Reply<Page>),
-    Scan(Scan),
-    Close(SyncSender<Result<(), CloseError>>),
-}
-
-/// Where an answer goes.
-pub(crate) type Reply<T> = Box<dyn FnOnce(Result<T, ReadError>) + Send>;
-
-/// What a scan is about.
-pub(crate) enum Wanted {
-    Slot(u16),
-    Slots(Box<dyn Fn(u16) -> bool + Send>),
-}
-
-/// A question for [`Store::scan`] or [`Store::scan_slot`].
-pub(crate) struct Scan {
-    pub(crate) wanted: Wanted,
-    pub(crate) after: Cursor,
-    pub(crate) max_bytes: usize,
-    pub(crate) reply: Reply<ScanPage>,
-}
-
-/// What handles and thread share.
-#[derive(Debug)]
-pub(crate) struct Shared {
-    pub(crate) counters: Counters,
-    pub(crate) queued_reads: AtomicUsize,
-    queue_bytes: usize,
-    degraded: AtomicBool,
-    reason: Mutex<Arc<str>>,
-}
-
-impl Shared {
-    pub(crate) fn new(queue_bytes: usize) -> Shared {
-        Shared {
-            counters: Counters::default(),
-            queued_reads: AtomicUsize::new(0),
-            queue_bytes,
-            degraded: AtomicBool::new(false),
-            reason: Mutex::new(Arc::from("")),
-        }
-    }
-
-    pub(crate) fn status(&self) -> Status {
-        if !self.degraded.load(Ordering::Acquire) {
-            return Status::Ok;
-        }
-        Status::Degraded(Arc::clone(&self.reason.lock().unwrap_or_else(PoisonError::into_inner)))
-    }
-
-    pub(crate) fn set_status(&self, status: Status) {
-        match status {
-            Status::Ok => self.degraded.store(false, Ordering::Release),
-            Status::Degraded(reason) => {
-                *self.reason.lock().unwrap_or_else(PoisonError::into_inner) = reason;
-                self.degraded.store(true, Ordering::Release);
+        let (stopped, mut idle_seconds) = (lock(&self.0.stopped), 0);
+        while idle_seconds < CLOSE_PATIENCE_SECONDS {
+            let before = self.0.progress.load(Relaxed);
+            match stopped.recv_timeout(Duration::from_secs(1)) {
+                Ok(outcome) => return outcome,
+                Err(RecvTimeoutError::Timeout) if self.0.progress.load(Relaxed) != before => idle_seconds = 0,
+                Err(RecvTimeoutError::Timeout | RecvTimeoutError::Disconnected) => idle_seconds += 1,
             }
         }
+        Err(CloseError::TimedOut)
     }
 }
 
-/// Adds `amount` to `used` if the sum stays within `limit`.
-fn reserve(used: &AtomicUsize, amount: usize, limit: usize) -> bool {
-    let add = |now: usize| now.checked_add(amount).filter(|sum| *sum <= limit);
-    used.fetch_update(Ordering::Relaxed, Ordering::Relaxed, add).is_ok()
+fn to_writes(records: Vec<Record>) -> Result<Vec<Write>, AppendError> {
+    records.iter().try_for_each(|record| check_room(&record.room).and(check_len(&record.body, BODY_BYTES_MAX)))?;
+    Ok(records.into_iter().map(Write::Record).collect())
+}
+
+/// The empty key stands for a whole slot, so no room has it.
+fn check_room(room: &[u8]) -> Result<(), AppendError> {
+    if room.is_empty() { Err(AppendError::Unnamed) } else { check_len(room, ROOM_BYTES_MAX) }
+}
+
+fn check_len(bytes: &[u8], max: usize) -> Result<(), AppendError> {
+    if bytes.len() > max { Err(AppendError::TooLarge) } else { Ok(()) }
 }

@@ -1,227 +1,213 @@
-//! The life of a disk: it is opened, fails, and is opened again.
+//! The thread that watches the session of a store, detects stalls, and opens the disk again after a failure.
 //!
 //! Invariants:
-//! - A store that cannot be opened for now starts without its disk, refuses nothing but what needs it, and opens it later.
-//! - A disk that comes back from before this life, or empty, takes over the promise: generation, heads, metas. One of this
-//!   life that lost its end is moved aside: with it, history would go on behind a hole.
-//! - The time between attempts grows to five seconds and no further, until a commit succeeded.
+//! - While a session runs, this thread does no I/O, so it notices a blocked call of any other thread.
+//! - A call that has not returned after [`STALL_TICKS`] degrades the store until it returns. If it takes much longer, the
+//!   session is abandoned and a new one writes everything that was not durable to new files.
 
 use std::{
-    collections::BTreeMap,
-    path::PathBuf,
-    sync::Arc,
+    io,
+    panic::{AssertUnwindSafe, catch_unwind},
+    sync::{Arc, Weak, atomic::Ordering::Relaxed, mpsc::SyncSender},
+    thread,
     time::{Duration, Instant},
 };
 
-use bytes::Bytes;
-
 use crate::{
-    Kind, OpenError,
-    directory::Directory,
-    disk::{Begun, Disk},
-    error::EngineError,
-    ledger::Ledger,
-    memory::MemoryEngine,
-    retention::Policy,
+    CloseError,
+    clock::{self, WallClock},
+    disk::Disk,
+    error::Fault,
+    opening::{Loss, Opener},
+    queue::{Queue, Trouble},
+    reader::Reader,
+    reclaimer,
+    session::Session,
+    writer,
 };
 
+/// The interval of the watchdog.
+pub(crate) const TICK: Duration = Duration::from_millis(500);
+const STALL_TICKS: u32 = 7;
+/// A stalled session is abandoned after so many ticks. The limit doubles each time, so that a very slow disk makes progress.
+const ABANDON_TICKS: u32 = 16;
+const ABANDON_TICKS_MAX: u32 = 600;
 const BACKOFF_MIN: Duration = Duration::from_millis(500);
 const BACKOFF_MAX: Duration = Duration::from_secs(5);
 
-/// Where the disk is.
-pub(crate) enum State {
-    Open(Disk),
-    /// It failed: the ledger is what must be said if its content turns out to be lost.
-    Away {
-        lost: Ledger,
-        reason: Arc<str>,
-    },
+/// The state of the supervisor thread.
+pub(crate) struct Supervisor {
+    queue: Arc<Queue>,
+    opener: Opener,
+    reader: Arc<Reader>,
+    clock: WallClock,
+    commit_interval: Duration,
+    tick: Duration,
+    abandon_ticks: u32,
+    backoff: Duration,
 }
 
-/// A store that was opened for a new generation.
-pub(crate) struct Started {
-    pub(crate) state: State,
-    pub(crate) opener: Box<dyn Opener>,
-    pub(crate) generation: u64,
-    pub(crate) clean: bool,
-    pub(crate) heads: Option<BTreeMap<u16, u64>>,
-    pub(crate) meta: BTreeMap<u16, Bytes>,
-    pub(crate) quarantined: Option<PathBuf>,
-}
-
-/// Opens the same store again after an error.
-pub(crate) trait Opener: Send {
-    /// Opens it, moving it aside if it can never be used, or if it holds less than these heads of its life promise; says
-    /// where to in that case.
-    fn open(&mut self, heads: &BTreeMap<u16, u64>) -> Result<(Disk, Option<PathBuf>), EngineError>;
-
-    /// The last generation that was noted; 0 if none was.
-    fn noted_generation(&self) -> u64;
-
-    /// Notes a generation that is durable in the store.
-    fn note_generation(&mut self, generation: u64) -> Result<(), EngineError>;
-}
-
-/// Opens `kind` and begins a generation.
-pub(crate) fn start(kind: Kind, now_ms: u64) -> Result<Started, OpenError> {
-    match kind {
-        Kind::Sled(config) => {
-            let dir = config.dir.clone();
-            std::fs::create_dir_all(&dir).map_err(|source| OpenError::Directory { dir: dir.clone(), source })?;
-            begin(Box::new(Directory::new(config)), now_ms).map_err(|refusal| match refusal {
-                Refusal::Busy => OpenError::Locked { dir },
-                Refusal::Schema { found, supported } => OpenError::Schema { dir, found, supported },
-            })
-        }
-        Kind::Memory { retention, max_bytes, .. } => {
-            let opener = Volatile { policy: Policy::new(retention, max_bytes) };
-            begin(Box::new(opener), now_ms).map_err(|_| OpenError::Locked { dir: PathBuf::new() })
-        }
+impl Supervisor {
+    pub(crate) fn new(
+        queue: Arc<Queue>,
+        opener: Opener,
+        clock: WallClock,
+        commit_interval: Duration,
+        tick: Duration,
+    ) -> io::Result<Supervisor> {
+        let reader = Reader::spawn(Arc::clone(&queue))?;
+        let (abandon_ticks, backoff) = (ABANDON_TICKS, BACKOFF_MIN);
+        Ok(Supervisor { queue, opener, reader, clock, commit_interval, tick, abandon_ticks, backoff })
     }
-}
 
-/// Why a start is refused rather than tried again: the files are good, and somebody else's.
-#[derive(Debug)]
-pub(crate) enum Refusal {
-    Busy,
-    Schema { found: u64, supported: u64 },
-}
+    /// Starts a session on the disk of the first open, or goes on without one, and then starts the thread. `done` receives
+    /// the result of the stop.
+    pub(crate) fn spawn(
+        mut self,
+        disk: Result<Disk, Fault>,
+        done: SyncSender<Result<(), CloseError>>,
+    ) -> io::Result<()> {
+        let session = disk.and_then(|disk| self.begin(disk)).inspect_err(|fault| self.report(fault));
+        let thread = thread::Builder::new().name("store".to_owned()).spawn(move || {
+            let outcome = self.run(session);
+            let queue = Arc::clone(&self.queue);
+            // The lock on the directory is released before `close` returns.
+            drop(self);
+            queue.set_trouble(Trouble::Closed, Some(&"the store is closed"));
+            let records = queue.pending_messages();
+            drop(
+                done.send(outcome.map_err(|fault| CloseError::Unwritten { records, reason: fault.to_string().into() })),
+            );
+        });
+        thread.map(drop)
+    }
 
-/// Opens whatever `opener` opens and begins a generation, with or without the disk.
-pub(crate) fn begin(mut opener: Box<dyn Opener>, now_ms: u64) -> Result<Started, Refusal> {
-    let floor = opener.noted_generation().saturating_add(1).max(now_ms);
-    match begin_disk(opener.as_mut(), floor) {
-        Ok((disk, begun, quarantined)) => {
-            let Begun { generation, clean, meta } = begun;
-            let heads = Some(disk.heads().clone());
-            Ok(Started { state: State::Open(disk), opener, generation, clean, heads, meta, quarantined })
-        }
-        Err(EngineError::Busy) => Err(Refusal::Busy),
-        Err(EngineError::Schema { found, supported }) => Err(Refusal::Schema { found, supported }),
-        Err(
-            error @ (EngineError::Environment(_)
-            | EngineError::Full
-            | EngineError::Gone
-            | EngineError::Damaged(_)
-            | EngineError::Panicked(_)
-            | EngineError::TimedOut(_)
-            | EngineError::Outdated { .. }),
-        ) => {
-            tracing::error!(%error, "the store cannot be opened for now, starting without it");
-            let lost = Ledger { generation: floor, ..Ledger::default() };
-            let state = State::Away { lost, reason: error.to_string().into() };
-            let (clean, heads, meta, quarantined) = (false, None, BTreeMap::new(), None);
-            Ok(Started { state, opener, generation: floor, clean, heads, meta, quarantined })
+    /// Runs sessions until the store is stopped. A stop gets one more attempt to open a disk that has failed.
+    fn run(&mut self, mut session: Result<Arc<Session>, Fault>) -> Result<(), Fault> {
+        let mut is_last_attempt = false;
+        loop {
+            let outcome = session.and_then(|session| {
+                let outcome = self.watch(&session);
+                self.end(&session, outcome.as_ref().err());
+                outcome
+            });
+            if outcome.is_ok() || is_last_attempt {
+                return outcome;
+            }
+            self.wait_for_stop(clock::now() + self.backoff);
+            self.backoff = (self.backoff * 2).min(BACKOFF_MAX);
+            is_last_attempt = self.queue.stopping().is_some();
+            session = self.reopen().inspect_err(|fault| self.report(fault));
         }
     }
-}
 
-fn begin_disk(opener: &mut dyn Opener, floor: u64) -> Result<(Disk, Begun, Option<PathBuf>), EngineError> {
-    let (mut disk, quarantined) = opener.open(&BTreeMap::new())?;
-    let begun = disk.begin(floor).and_then(|begun| {
-        opener.note_generation(begun.generation)?;
-        Ok(begun)
-    });
-    match begun {
-        Ok(begun) => Ok((disk, begun, quarantined)),
-        Err(error) => {
-            disk.discard();
-            Err(error)
+    /// Returns when the session has ended or has stalled for too long.
+    fn watch(&mut self, session: &Session) -> Result<(), Fault> {
+        let (queue, mut next_tick) = (Arc::clone(&self.queue), clock::now() + self.tick);
+        loop {
+            let seen = queue.signals.supervisor.count();
+            if let Some(outcome) = session.take_outcome() {
+                return outcome;
+            }
+            let now = clock::now();
+            if now < next_tick {
+                queue.signals.supervisor.wait(seen, next_tick - now);
+                continue;
+            }
+            next_tick = now + self.tick;
+            match session.disk().watchdog().tick().filter(|(age, _)| *age >= STALL_TICKS) {
+                Some((age, call)) if age >= self.abandon_ticks => {
+                    self.abandon_ticks = (self.abandon_ticks * 2).min(ABANDON_TICKS_MAX);
+                    return Err(Fault::Stalled(call));
+                }
+                Some((_, call)) => self.report_stall(&Fault::Stalled(call)),
+                None if queue.set_trouble(Trouble::Stalled, None) => tracing::info!("the disk responds again"),
+                None if queue.status() == crate::Status::Ok => self.backoff = BACKOFF_MIN,
+                None => {}
+            }
+        }
+    }
+
+    fn begin(&mut self, disk: Disk) -> Result<Arc<Session>, Fault> {
+        let generation = self.opener.generation(self.clock.now_ms());
+        let session = Arc::new(Session::begin(disk, Arc::clone(&self.queue), generation, self.clock)?);
+        self.reader.set_session(Arc::downgrade(&session));
+        let commit_interval = self.commit_interval;
+        let started = session
+            .update_gauges()
+            .and_then(|()| session.check_free_space())
+            .and_then(|_| start(&session, "store-write", move |session| writer::write(session, commit_interval)))
+            .and_then(|()| start(&session, "store-sync", writer::sync))
+            .and_then(|()| start(&session, "store-reclaim", reclaimer::run));
+        if started.is_err() {
+            session.end(started);
+        }
+        Ok(session)
+    }
+
+    fn end(&mut self, session: &Session, fault: Option<&Fault>) {
+        let (index, checkpoint) = session.disk().abandon();
+        self.opener.remember(&index, checkpoint, self.queue.end_session());
+        self.reader.set_session(Weak::new());
+        let Some(fault) = fault else { return };
+        self.report(fault);
+        self.queue.set_trouble(Trouble::Stalled, None);
+        if matches!(fault, Fault::Stalled(_))
+            && let Ok(reader) = Reader::spawn(Arc::clone(&self.queue))
+        {
+            std::mem::replace(&mut self.reader, reader).retire();
+        }
+    }
+
+    fn reopen(&mut self) -> Result<Arc<Session>, Fault> {
+        let start = clock::now();
+        let opened = self.opener.open(self.clock.now_ms());
+        let counters = &self.queue.counters;
+        if let Some(loss) = self.opener.take_loss() {
+            self.queue.void_markers();
+            counters.quarantines.fetch_add(u64::from(matches!(loss, Loss::Quarantined(_))), Relaxed);
+            counters.losses.fetch_add(1, Relaxed);
+        }
+        let (disk, _) = opened?;
+        tracing::info!("store is open again");
+        counters.open_took(clock::now().saturating_duration_since(start));
+        counters.reopens.fetch_add(1, Relaxed);
+        self.begin(disk)
+    }
+
+    fn report(&self, fault: &Fault) {
+        tracing::error!(error = %fault, pending = self.queue.pending_messages(), "store failed, will reopen");
+        self.queue.counters.errors.fetch_add(1, Relaxed);
+        self.queue.set_trouble(Trouble::Failed, Some(fault));
+    }
+
+    fn report_stall(&self, stall: &Fault) {
+        if self.queue.set_trouble(Trouble::Stalled, Some(stall)) {
+            self.queue.counters.stalls.fetch_add(1, Relaxed);
+            tracing::error!(pending = self.queue.pending_messages(), "{stall}");
+        }
+    }
+
+    fn wait_for_stop(&self, deadline: Instant) {
+        loop {
+            let (seen, now) = (self.queue.signals.supervisor.count(), clock::now());
+            if now >= deadline || self.queue.stopping().is_some() {
+                return;
+            }
+            self.queue.signals.supervisor.wait(seen, deadline - now);
         }
     }
 }
 
-/// Opens again for the same generation, and keeps the promises in `lost` where the disk does not; says whether it had to
-/// be moved aside.
-pub(crate) fn open_again(opener: &mut dyn Opener, lost: &Ledger) -> Result<(Disk, bool), EngineError> {
-    let (mut disk, quarantined) = opener.open(&lost.trimmed)?;
-    let adopted = if quarantined.is_some() || !disk.is_of(lost.generation) {
-        disk.adopt(lost).and_then(|()| opener.note_generation(disk.generation()))
-    } else {
-        // What it has is in memory as well, and is written from there.
-        disk.clear_journal();
-        Ok(())
-    };
-    match adopted {
-        Ok(()) => Ok((disk, quarantined.is_some())),
-        Err(error) => {
-            disk.discard();
-            Err(error)
-        }
-    }
-}
-
-/// A store that is empty whenever it is opened.
-struct Volatile {
-    policy: Policy,
-}
-
-impl Opener for Volatile {
-    fn open(&mut self, _: &BTreeMap<u16, u64>) -> Result<(Disk, Option<PathBuf>), EngineError> {
-        Ok((Disk::load(Box::new(MemoryEngine::default()), self.policy)?, None))
-    }
-
-    fn noted_generation(&self) -> u64 {
-        0
-    }
-
-    fn note_generation(&mut self, _: u64) -> Result<(), EngineError> {
-        Ok(())
-    }
-}
-
-/// When to try the next open after failures (pure).
-#[derive(Clone, Copy, Debug)]
-pub(crate) struct Backoff {
-    next: Duration,
-    due: Option<Instant>,
-}
-
-impl Backoff {
-    pub(crate) fn new() -> Backoff {
-        Backoff { next: BACKOFF_MIN, due: None }
-    }
-
-    /// The store failed, or failed to open: wait, longer every time.
-    pub(crate) fn handle_failure(&mut self, now: Instant) {
-        self.due = Some(now + self.next);
-        self.next = (self.next * 2).min(BACKOFF_MAX);
-    }
-
-    /// A commit succeeded: the next failure is a new story. A successful open is not enough, or a disk that opens and
-    /// then refuses to write would be hammered.
-    pub(crate) fn handle_commit(&mut self) {
-        *self = Backoff::new();
-    }
-
-    /// The open is being tried.
-    pub(crate) fn handle_attempt(&mut self) {
-        self.due = None;
-    }
-
-    pub(crate) fn poll_timeout(&self) -> Option<Instant> {
-        self.due
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn attempts_are_half_a_second_to_five_seconds_apart_until_a_commit() {
-        let now = crate::clock::now();
-        let mut backoff = Backoff::new();
-        let mut waits = Vec::new();
-        for _ in 0..6 {
-            backoff.handle_failure(now);
-            waits.push((backoff.poll_timeout().unwrap() - now).as_millis());
-            backoff.handle_attempt();
-            assert_eq!(backoff.poll_timeout(), None);
-        }
-        assert_eq!(waits, [500, 1000, 2000, 4000, 5000, 5000]);
-        backoff.handle_commit();
-        backoff.handle_failure(now);
-        assert_eq!(backoff.poll_timeout(), Some(now + BACKOFF_MIN));
-    }
+/// Starts a thread whose result, or panic, ends the session.
+fn start(
+    session: &Arc<Session>,
+    name: &'static str,
+    run: impl FnOnce(&Session) -> Result<(), Fault> + Send + 'static,
+) -> Result<(), Fault> {
+    let session = Arc::clone(session);
+    thread::Builder::new().name(name.to_owned()).spawn(move || {
+        session.end(catch_unwind(AssertUnwindSafe(|| run(&session))).unwrap_or(Err(Fault::Panicked(name))));
+    })?;
+    Ok(())
 }

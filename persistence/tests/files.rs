@@ -65,32 +65,46 @@ fn a_directory_that_cannot_be_made_is_an_error_and_not_damage() {
 }
 
 #[test]
-fn a_truncated_main_file_never_passes_for_a_whole_one() {
-    let dir = tempfile::tempdir().unwrap();
-    let length = fs::metadata(filled(dir.path()).join("db")).unwrap().len();
-    let mut quarantined = 0;
-    for part in 0..12 {
-        let dir = tempfile::tempdir().unwrap();
-        let main_file = filled(dir.path()).join("db");
-        fs::OpenOptions::new().write(true).open(main_file).unwrap().set_len(length * part / 12 + part * 37).unwrap();
-        quarantined += usize::from(runs_after_damage(dir.path()));
+fn damage_to_any_file_is_quarantined_unless_nothing_is_missing() {
+    let whole = tempfile::tempdir().unwrap();
+    let catalog =
+        fs::read_dir(filled(whole.path())).unwrap().map(|entry| entry.unwrap().file_name().into_string().unwrap());
+    let catalog = catalog.into_iter().find(|name| name.starts_with("catalog-")).unwrap();
+    let segments = ["log", "bodies"].map(|extension| format!("segments/0000000001.{extension}"));
+    let others = ["db", "conf", "ready"].map(|name| format!("{catalog}/{name}"));
+    for name in segments.iter().chain(&others).map(String::as_str).chain(["db", "conf", "schema"]) {
+        for (damage, tenth) in [("delete", 0), ("cut", 0), ("cut", 6), ("flip", 0), ("flip", 4), ("flip", 9)] {
+            let dir = tempfile::tempdir().unwrap();
+            persistence::copy_store(whole.path(), dir.path()).unwrap();
+            let file = dir.path().join("history").join(name);
+            let mut bytes = fs::read(&file).unwrap();
+            let at = bytes.len() * tenth / 10;
+            match damage {
+                "cut" => bytes.truncate(at),
+                _ => bytes.iter_mut().skip(at).take(1).for_each(|byte| *byte ^= 0xA5),
+            }
+            if damage == "delete" { fs::remove_file(&file) } else { fs::write(&file, bytes) }.unwrap();
+            assert!(runs_after_damage(dir.path()) || !name.starts_with("segments"), "{damage} of {name}");
+        }
     }
-    assert!(quarantined >= 1, "an empty file at least is worth a quarantine");
 }
 
 #[test]
-fn a_garbled_file_is_moved_aside_unless_nothing_is_missing() {
-    for name in ["db", "conf"] {
-        for (tenth, len) in (0..10).flat_map(|tenth| [(tenth, 1), (tenth, 4096)]) {
-            let dir = tempfile::tempdir().unwrap();
-            let file = filled(dir.path()).join(name);
-            let mut bytes = fs::read(&file).unwrap();
-            let begin = bytes.len() * tenth / 10;
-            bytes[begin..].iter_mut().take(len).for_each(|byte| *byte ^= 0xA5);
-            fs::write(&file, bytes).unwrap();
-            runs_after_damage(dir.path());
-        }
-    }
+fn a_flipped_digit_in_the_generation_file_costs_nothing() {
+    let dir = tempfile::tempdir().unwrap();
+    filled(dir.path());
+    let file = dir.path().join("generation");
+    fs::write(&file, fs::read_to_string(&file).unwrap().replacen('1', "9", 1)).unwrap();
+    let opened = start(dir.path());
+    assert_eq!((opened.generation, opened.clean, opened.quarantined), (1001, true, None));
+}
+
+#[test]
+fn a_short_open_timeout_does_not_quarantine_a_store() {
+    let dir = tempfile::tempdir().unwrap();
+    filled(dir.path());
+    let opened = open(Kind::Sled(Config { open_timeout: Duration::ZERO, ..Config::new(dir.path()) }), 1000).unwrap();
+    assert!(opened.clean && opened.store.inventory()[&1].last == 1500);
 }
 
 #[test]
@@ -119,13 +133,9 @@ fn a_quarantined_directory_stays_readable_and_only_two_are_kept() {
 }
 
 #[test]
-fn retention_by_bytes_drops_buckets_and_says_so() {
+fn eviction_is_reported_in_trimmed_through() {
     let dir = tempfile::tempdir().unwrap();
-    let config = Config {
-        max_bytes: 256 * 1024 * persistence::SPACE_FACTOR,
-        retention: Duration::from_secs(8),
-        ..Config::new(dir.path())
-    };
+    let config = Config { max_bytes: 1 << 20, ..Config::new(dir.path()) };
     let Opened { store, .. } = open(Kind::Sled(config.clone()), 1).unwrap();
     let mut n = 0;
     while store.stats().dropped_buckets < 3 {
@@ -194,7 +204,7 @@ fn open_may_follow(dir: &Path) -> bool {
     fs::File::create(dir.join("lock")).unwrap().try_lock().is_ok()
 }
 
-/// Opens what an earlier store of this process may still be letting go of: sled's own threads end a little after it.
+/// Opens a store, waiting for an earlier one that was dropped without a close.
 fn start(dir: &Path) -> Opened {
     let opened = std::cell::RefCell::new(None);
     until(|| match open(Kind::Sled(Config::new(dir)), 1000) {

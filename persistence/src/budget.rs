@@ -1,0 +1,161 @@
+//! How `max_bytes` and the retention time are divided up, and which segments are worth compacting. This module does no I/O.
+//!
+//! From the top, `max_bytes` holds: the catalog and quarantined stores; [`RESERVE_SEGMENTS`] for the copies that compaction
+//! makes; as much again of slack, in which writes continue while space is being reclaimed; and the segments.
+
+use std::time::Duration;
+
+use crate::{
+    index::{Index, Segment, Segments, Totals},
+    volume::Overhead,
+};
+
+const SEGMENTS_PER_STORE: u64 = 128;
+const SEGMENT_BYTES_MIN: u64 = 8 * 1024;
+const SEGMENT_BYTES_MAX: u64 = 16 * 1024 * 1024;
+const RESERVE_SEGMENTS: u64 = 4;
+/// A larger `max_bytes` means that the caller sets no limit.
+const LIMITED_BYTES_MAX: u64 = 1 << 50;
+/// Memory per record in the index. It counts against `max_bytes` when the store is in memory.
+const INDEX_BYTES_PER_RECORD: u64 = 16;
+/// A segment is compacted when one in so many of its bytes is dead. This bounds how often a byte is copied.
+const DEAD_ONE_IN: u64 = 16;
+/// Less than this is frame headers, which a copy has as well.
+const DEAD_BYTES_MIN: u64 = 64;
+/// A segment that expires within this time is deleted then, instead of being compacted now.
+const EXPIRES_SOON_MS: u64 = 30_000;
+/// With this many more segments than their size requires, the smallest are merged.
+const EXTRA_SEGMENTS_MAX: u64 = 512;
+
+/// The limits of a store.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Budget {
+    max_bytes: u64,
+    retention_ms: u64,
+}
+
+/// Why space is being reclaimed.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum Occasion {
+    /// The store is full.
+    Pressure,
+    /// The periodic sweep, which covers the segments that existed when it began.
+    Sweep { before: u64, now_ms: u64 },
+}
+
+/// How full the store is.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Space {
+    /// What the segments may take.
+    capacity: u64,
+    slack: u64,
+    quarantined: u64,
+    totals: Totals,
+}
+
+/// What a batch of writes adds to the files.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct Demand {
+    pub(crate) bytes: u64,
+    /// The part of `bytes` that is values of `put_meta`.
+    pub(crate) meta_bytes: u64,
+}
+
+impl Space {
+    pub(crate) fn capacity(&self) -> u64 {
+        self.capacity
+    }
+
+    pub(crate) fn fits(&self, demand: Demand) -> bool {
+        self.used_with(demand) <= self.capacity
+    }
+
+    /// The bytes to reclaim so that `demand` fits and the slack is free.
+    pub(crate) fn shortfall(&self, demand: Demand) -> u64 {
+        (self.used_with(demand) + self.slack).saturating_sub(self.capacity)
+    }
+
+    /// Values of `put_meta` displace at most three quarters of the history. Beyond that they exceed `max_bytes`, because
+    /// refusing them would cost every room its epoch.
+    fn used_with(&self, demand: Demand) -> u64 {
+        let excess = (self.totals.meta_bytes + demand.meta_bytes).saturating_sub(self.capacity / 4 * 3);
+        (self.totals.bytes + self.quarantined + demand.bytes).saturating_sub(excess)
+    }
+}
+
+impl Budget {
+    pub(crate) fn new(retention: Duration, max_bytes: u64) -> Budget {
+        Budget { max_bytes, retention_ms: u64::try_from(retention.as_millis()).unwrap_or(u64::MAX) }
+    }
+
+    /// The size of a segment in a store of `used` bytes. Without a limit it follows the content, so that an imported store
+    /// suits any `max_bytes` that can hold it.
+    pub(crate) fn segment_bytes(&self, used: u64) -> u64 {
+        let store = if self.max_bytes > LIMITED_BYTES_MAX { (used * 2).max(16 << 20) } else { self.max_bytes };
+        (store / SEGMENTS_PER_STORE).clamp(SEGMENT_BYTES_MIN, SEGMENT_BYTES_MAX)
+    }
+
+    /// How long one segment takes writes. Segments that span little time expire whole and need no compaction.
+    pub(crate) fn segment_age_ms(&self) -> u64 {
+        (self.retention_ms / 256).max(EXPIRES_SOON_MS)
+    }
+
+    /// What one round of compaction may copy.
+    pub(crate) fn reserve(&self) -> u64 {
+        RESERVE_SEGMENTS * self.segment_bytes(LIMITED_BYTES_MAX)
+    }
+
+    pub(crate) fn sweep_interval(&self) -> Duration {
+        Duration::from_millis((self.retention_ms / 8).clamp(250, 10_000))
+    }
+
+    /// Records up to this time have expired.
+    pub(crate) fn expired_ms(&self, now_ms: u64) -> Option<u64> {
+        now_ms.checked_sub(self.retention_ms)
+    }
+
+    /// `overhead` is `None` for a store in memory. `copied` bytes of the segments are in the reserve of compaction.
+    pub(crate) fn space(&self, index: &Index, overhead: Option<Overhead>, copied: u64) -> Space {
+        let mut totals = index.segments().totals();
+        totals.bytes = totals.bytes.saturating_sub(copied);
+        let fixed = overhead.map_or(totals.records * INDEX_BYTES_PER_RECORD, |it| it.peak(index.checkpoint_bytes()));
+        let capacity = self.max_bytes.saturating_sub(fixed + self.reserve()).max(self.max_bytes / 4);
+        Space { capacity, slack: self.reserve(), quarantined: overhead.map_or(0, |it| it.quarantined), totals }
+    }
+
+    /// The segments to reclaim next, the most profitable first. Their live records take at most the reserve, unless a single
+    /// segment is larger, and never more than `free`.
+    pub(crate) fn victims(&self, segments: &Segments, occasion: Occasion, free: u64) -> Vec<u64> {
+        let totals = segments.totals();
+        let segment_bytes = self.segment_bytes(totals.bytes);
+        let is_fragmented = segments.iter().len() as u64 > EXTRA_SEGMENTS_MAX + 4 * totals.bytes / segment_bytes;
+        let is_wasteful = (totals.bytes - totals.live_bytes - totals.meta_bytes) * 2 * DEAD_ONE_IN >= totals.bytes;
+        let is_victim = |id: u64, segment: &Segment| {
+            let dead = segment.bytes() - segment.live_bytes();
+            let is_sparse = dead >= DEAD_BYTES_MIN && dead * DEAD_ONE_IN >= segment.bytes();
+            match occasion {
+                Occasion::Pressure => segment.live_bytes() == 0 || is_sparse,
+                Occasion::Sweep { before, now_ms } => {
+                    let expires_ms = segment.state().newest_ms.saturating_add(self.retention_ms);
+                    let expires_soon = expires_ms > now_ms && expires_ms - now_ms <= EXPIRES_SOON_MS;
+                    let is_small = is_fragmented && segment.bytes() < segment_bytes / 4;
+                    id < before && (segment.live_bytes() == 0 || is_small || is_sparse && is_wasteful && !expires_soon)
+                }
+            }
+        };
+        let mut found: Vec<_> = segments.iter().filter(|(id, it)| !it.is_pinned() && is_victim(*id, it)).collect();
+        found.sort_by_key(|(_, segment)| segment.live_bytes() * 1024 / segment.bytes().max(1));
+        let (mut victims, mut copied) = (Vec::new(), 0);
+        for (id, segment) in found {
+            copied += segment.live_bytes();
+            // Deleting costs nothing, so under pressure it is tried alone first.
+            let may_copy =
+                victims.is_empty() || copied > segment.live_bytes() || !matches!(occasion, Occasion::Pressure);
+            if copied > 0 && (!may_copy || copied > free || copied > self.reserve() && !victims.is_empty()) {
+                break;
+            }
+            victims.push(id);
+        }
+        victims
+    }
+}

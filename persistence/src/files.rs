@@ -1,0 +1,140 @@
+//! The volume on disk: segments in `segments/`, and the catalog beside them.
+//!
+//! Invariant: no segment file stays open between calls. A store of any size therefore needs few file descriptors, and a file
+//! that was deleted is noticed at its next use.
+
+use std::{
+    collections::BTreeMap,
+    fs::{self, File},
+    io,
+    ops::Range,
+    os::unix::fs::{FileExt, MetadataExt},
+    path::{Path, PathBuf},
+    sync::Mutex,
+};
+
+use bytes::Bytes;
+
+use crate::{
+    catalog::Catalog,
+    checkpoint::Checkpoint,
+    codec::to_usize,
+    error::Fault,
+    frame::FileId,
+    fsutil, quarantine,
+    signal::lock,
+    sled_engine::{MAIN_FILE, Options},
+    volume::{Overhead, Progress, Volume},
+};
+
+pub(crate) const SEGMENTS_DIR: &str = "segments";
+/// An allowance for the lock, the generation and other small files of the data directory.
+const SMALL_FILES_BYTES: u64 = 16 * 1024;
+
+/// The files of one store.
+pub(crate) struct Files {
+    data_dir: PathBuf,
+    segments: PathBuf,
+    /// Device and inode of `segments`.
+    identity: (u64, u64),
+    catalog: Mutex<Catalog>,
+    overhead: Mutex<Overhead>,
+}
+
+impl Files {
+    /// Opens the store in `root`, a directory of the current schema within `data_dir`.
+    pub(crate) fn open(data_dir: &Path, root: &Path, options: Options) -> Result<Files, Fault> {
+        let segments = root.join(SEGMENTS_DIR);
+        fs::create_dir_all(&segments)?;
+        let (found, catalog) = (fs::metadata(&segments)?, Catalog::new(root, options)?);
+        let fixed = SMALL_FILES_BYTES + fsutil::size(&root.join(MAIN_FILE));
+        let overhead =
+            Mutex::new(Overhead { fixed, catalog: catalog.bytes(), quarantined: quarantine::bytes(data_dir) });
+        let (data_dir, identity) = (data_dir.to_path_buf(), (found.dev(), found.ino()));
+        Ok(Files { data_dir, segments, identity, catalog: Mutex::new(catalog), overhead })
+    }
+
+    fn path(&self, file: FileId) -> PathBuf {
+        self.segments.join(match file {
+            FileId::Log(id) => format!("{id:010}.log"),
+            FileId::Bodies(id) => format!("{id:010}.bodies"),
+        })
+    }
+}
+
+fn parse_name(name: &str) -> Option<FileId> {
+    match name.split_once('.')? {
+        (id, "log") => id.parse().ok().map(FileId::Log),
+        (id, "bodies") => id.parse().ok().map(FileId::Bodies),
+        _ => None,
+    }
+}
+
+impl Volume for Files {
+    fn write(&self, file: FileId, offset: u64, bytes: &[u8]) -> io::Result<()> {
+        File::options()
+            .write(true)
+            .create(offset == 0)
+            .truncate(false)
+            .open(self.path(file))?
+            .write_all_at(bytes, offset)
+    }
+
+    fn read(&self, file: FileId, ranges: &[Range<u64>]) -> io::Result<Vec<Bytes>> {
+        let file = File::open(self.path(file))?;
+        let read = |range: &Range<u64>| {
+            let mut bytes = vec![0; to_usize(range.end - range.start)];
+            match file.read_exact_at(&mut bytes, range.start) {
+                Err(error) if error.kind() == io::ErrorKind::UnexpectedEof => Ok(Bytes::new()),
+                outcome => outcome.map(|()| bytes.into()),
+            }
+        };
+        ranges.iter().map(read).collect()
+    }
+
+    fn sync(&self, file: Option<FileId>) -> io::Result<()> {
+        file.map_or_else(|| fsutil::sync(&self.segments), |file| File::open(self.path(file))?.sync_data())
+    }
+
+    fn truncate(&self, file: FileId, len: Option<u64>) -> io::Result<()> {
+        let path = self.path(file);
+        len.map_or_else(|| fsutil::remove(&path), |len| File::options().write(true).open(&path)?.set_len(len))
+    }
+
+    fn list(&self) -> io::Result<BTreeMap<FileId, u64>> {
+        let mut files = BTreeMap::new();
+        for entry in fs::read_dir(&self.segments)? {
+            let entry = entry?;
+            if let Some(file) = entry.file_name().to_str().and_then(parse_name) {
+                files.insert(file, entry.metadata()?.len());
+            }
+        }
+        Ok(files)
+    }
+
+    fn save(&self, checkpoint: &Checkpoint, progress: Progress<'_>) -> Result<(), Fault> {
+        let mut catalog = lock(&self.catalog);
+        catalog.save(checkpoint, progress)?;
+        let bytes = catalog.bytes();
+        lock(&self.overhead).catalog = bytes;
+        Ok(())
+    }
+
+    fn free_bytes(&self) -> Result<u64, Fault> {
+        match fs::metadata(&self.segments) {
+            Ok(found) if (found.dev(), found.ino()) == self.identity => Ok(fsutil::free_bytes(&self.segments)?),
+            Err(error) if error.kind() != io::ErrorKind::NotFound => Err(error.into()),
+            Ok(_) | Err(_) => Err(Fault::Gone),
+        }
+    }
+
+    fn overhead(&self) -> Option<Overhead> {
+        Some(*lock(&self.overhead))
+    }
+
+    fn delete_quarantine(&self) {
+        // One that cannot be deleted stops counting, or the store could never use that space.
+        let remaining = if quarantine::delete_oldest(&self.data_dir) { quarantine::bytes(&self.data_dir) } else { 0 };
+        lock(&self.overhead).quarantined = remaining;
+    }
+}

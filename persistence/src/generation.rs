@@ -1,0 +1,85 @@
+//! The `generation` file: the number of the last run, kept outside the store.
+//!
+//! It keeps generations rising when the store is lost, and reveals a store that was replaced by an older copy.
+//!
+//! Invariant: the file is `<number> <crc32 in hex>`. A number without a valid checksum may have a flipped digit, so it never
+//! causes the quarantine of a store that has a generation, and never moves the generation far ahead of the clock.
+
+use crate::{codec::checksum, error::Fault};
+
+/// How far a number without a checksum may be ahead of the clock and still count.
+const UNCHECKED_LEAD_MS: u64 = 60_000;
+
+/// What the file holds.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Noted {
+    /// The file is missing or damaged.
+    Absent,
+    /// Only a number, as schema 3 wrote it.
+    Unchecked(u64),
+    Checked(u64),
+}
+
+impl Noted {
+    pub(crate) fn parse(text: &str) -> Noted {
+        match text.split_whitespace().next().and_then(|number| number.parse().ok()) {
+            Some(number) if text.trim() == format(number).trim() => Noted::Checked(number),
+            Some(number) if text.trim() == number.to_string() => Noted::Unchecked(number),
+            Some(_) | None => Noted::Absent,
+        }
+    }
+
+    /// The generation of a new run, where the store holds `stored` (0 if it is empty or unreadable).
+    pub(crate) fn next(self, stored: u64, now_ms: u64) -> u64 {
+        let noted = match self {
+            Noted::Checked(noted) => noted,
+            Noted::Unchecked(noted) if stored == 0 && noted <= now_ms.saturating_add(UNCHECKED_LEAD_MS) => noted,
+            Noted::Unchecked(_) | Noted::Absent => 0,
+        };
+        noted.max(stored).saturating_add(1).max(now_ms)
+    }
+
+    /// Fails if a store with the generation `stored` is older than the last run.
+    pub(crate) fn check(self, stored: u64) -> Result<(), Fault> {
+        match self {
+            Noted::Checked(noted) if stored < noted => {
+                Err(Fault::Damaged(format!("it went back from generation {noted} to {stored}")))
+            }
+            Noted::Unchecked(1..) if stored == 0 => Err(Fault::Damaged("it has lost its content".to_owned())),
+            Noted::Checked(_) | Noted::Unchecked(_) | Noted::Absent => Ok(()),
+        }
+    }
+}
+
+/// The content of the file.
+pub(crate) fn format(generation: u64) -> String {
+    format!("{generation} {:08x}\n", checksum(0, &[&generation.to_be_bytes()]))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const NOW: u64 = 1_790_000_000_000;
+
+    #[test]
+    fn no_flipped_bit_changes_the_number() {
+        let text = format(NOW);
+        assert_eq!(Noted::parse(&text), Noted::Checked(NOW));
+        for bit in 0..text.len() * 8 {
+            let mut flipped = text.clone().into_bytes();
+            flipped[bit / 8] ^= 1 << (bit % 8);
+            let noted = Noted::parse(&String::from_utf8_lossy(&flipped));
+            assert!(matches!(noted, Noted::Absent | Noted::Checked(NOW)), "{noted:?}");
+        }
+    }
+
+    #[test]
+    fn a_number_without_a_checksum_counts_only_if_it_is_plausible_and_the_store_is_lost() {
+        let (near, far) = (Noted::parse(&format!("{}\n", NOW + 500)), Noted::parse("9790000000000\n"));
+        assert_eq!((near.next(0, NOW), near.next(NOW - 9, NOW)), (NOW + 501, NOW));
+        assert_eq!((far.next(0, NOW), far.next(NOW + 7, NOW)), (NOW, NOW + 8));
+        assert!(far.check(NOW).is_ok() && near.check(0).is_err());
+        assert!(Noted::Checked(NOW + 1).check(NOW).is_err());
+    }
+}

@@ -1,0 +1,141 @@
+//! The index of one slot, and the rules by which its records stop being live.
+//!
+//! Invariants:
+//! - Every entry that leaves a slot is marked dead in its segment, exactly once.
+//! - Retention removes a prefix of each room, so what remains is a contiguous newest part.
+
+use super::{
+    entries::{Age, Entries, Entry, Place},
+    rooms::Rooms,
+    segments::Segments,
+};
+use crate::{checkpoint::SlotState, codec::to_usize, frame::Header};
+
+/// How far the clocks of two nodes may differ without a gap appearing in a backfilled room.
+const CLOCK_SKEW_MS: u64 = 10_000;
+
+/// The live records and the state of a slot.
+#[derive(Debug)]
+pub(crate) struct Slot {
+    number: u16,
+    state: SlotState,
+    entries: Entries,
+    rooms: Rooms,
+    /// The value of `put_meta`.
+    meta: Option<Entry>,
+}
+
+impl Slot {
+    pub(super) fn new(number: u16) -> Slot {
+        Slot { number, state: SlotState::default(), entries: Entries::default(), rooms: Rooms::default(), meta: None }
+    }
+
+    pub(crate) fn number(&self) -> u16 {
+        self.number
+    }
+
+    pub(crate) fn state(&self) -> &SlotState {
+        &self.state
+    }
+
+    pub(super) fn state_mut(&mut self) -> &mut SlotState {
+        &mut self.state
+    }
+
+    pub(crate) fn entries(&self) -> &Entries {
+        &self.entries
+    }
+
+    pub(crate) fn rooms(&self) -> &Rooms {
+        &self.rooms
+    }
+
+    pub(crate) fn header(&self, entry: &Entry) -> Header<'_> {
+        let room = self.rooms.key(entry.room);
+        Header { slot: self.number, room, n: entry.n, time_ms: entry.time_ms, len: entry.len }
+    }
+
+    pub(crate) fn meta(&self) -> Option<(Header<'static>, Place)> {
+        let Entry { n, time_ms, len, place, .. } = self.meta?;
+        Some((Header { slot: self.number, room: &[], n, time_ms, len }, place))
+    }
+
+    /// Whether retention has already removed the records that follow this one.
+    pub(super) fn is_below_floor(&self, header: &Header<'_>) -> bool {
+        !header.room.is_empty() && header.n <= self.state.floor_n && header.time_ms < self.state.floor_ms
+    }
+
+    /// Adds a record. If it is out of order, its entry is returned and must be passed to [`Slot::merge`] before any other
+    /// change: merging many at once is much cheaper than inserting each.
+    pub(super) fn insert(&mut self, header: &Header<'_>, place: Place, segments: &mut Segments) -> Option<Entry> {
+        let entry = |room| Entry { n: header.n, room, time_ms: header.time_ms, len: header.len, place };
+        if header.room.is_empty() {
+            self.remove_meta(segments);
+            self.meta = Some(entry(0));
+            return None;
+        }
+        self.state.head = self.state.head.max(header.n);
+        let entry = entry(self.rooms.acquire(header.room));
+        (!self.entries.try_push(entry)).then_some(entry)
+    }
+
+    pub(super) fn merge(&mut self, late: Vec<Entry>, segments: &mut Segments) {
+        let mut replaced = Vec::new();
+        self.entries.merge(late, &mut replaced);
+        self.release(&replaced, segments);
+    }
+
+    pub(super) fn remove_meta(&mut self, segments: &mut Segments) {
+        if let Some((header, place)) = self.meta() {
+            segments.mark_dead(place, &header);
+            self.meta = None;
+        }
+    }
+
+    /// Removes the records of a room; with an empty key, all records and the marker.
+    pub(super) fn forget(&mut self, room: &[u8], segments: &mut Segments) {
+        (self.state.floor_n, self.state.floor_ms) = (0, 0);
+        if room.is_empty() {
+            self.state.marker = None;
+            self.remove(|_| true, segments);
+        } else if let Some(room) = self.rooms.number(room) {
+            self.remove(|entry| entry.room == room, segments);
+        }
+    }
+
+    pub(super) fn remove(&mut self, doomed: impl Fn(&Entry) -> bool, segments: &mut Segments) {
+        let removed = self.entries.remove(usize::MAX, doomed);
+        self.release(&removed, segments);
+    }
+
+    /// Removes the records up to `cutoff` and returns their count. A record stays while a younger one precedes it in its
+    /// room. A record dated after `future_ms` came from a wrong clock: it holds nothing back and goes with its successor.
+    pub(super) fn trim(&mut self, cutoff: Age, future_ms: u64, segments: &mut Segments) -> usize {
+        let Some(last_chunk) = self.entries.chunk_ages().rposition(|oldest| oldest <= cutoff) else { return 0 };
+        let (mut through, mut blocked) = (vec![None; self.rooms.bound()], vec![false; self.rooms.bound()]);
+        for entry in self.entries.leading(last_chunk + 1) {
+            let room = to_usize(entry.room);
+            if entry.age() > cutoff {
+                blocked[room] |= entry.time_ms <= future_ms;
+            } else if !blocked[room] {
+                through[room] = Some(entry.n);
+            }
+        }
+        let removed = self.entries.remove(last_chunk + 1, |entry| Some(entry.n) <= through[to_usize(entry.room)]);
+        let state = &mut self.state;
+        for entry in &removed {
+            state.trimmed = state.trimmed.max(entry.n);
+            state.floor_n = state.floor_n.max(entry.n);
+            state.floor_ms = state.floor_ms.max(entry.time_ms.min(cutoff.0).saturating_add(CLOCK_SKEW_MS));
+        }
+        self.release(&removed, segments);
+        removed.len()
+    }
+
+    fn release(&mut self, removed: &[Entry], segments: &mut Segments) {
+        for entry in removed {
+            segments.mark_dead(entry.place, &self.header(entry));
+            self.rooms.release(entry.room);
+        }
+    }
+}

@@ -1,0 +1,108 @@
+//! The thread that frees space and saves checkpoints: expiry, compaction, eviction, and the last checkpoint of a stop.
+//!
+//! Invariant: a full store gives up quarantined stores first, then dead records, and live records last, the oldest first.
+
+use std::time::Duration;
+
+use crate::{
+    budget::Occasion,
+    clock, compaction,
+    error::Fault,
+    queue::Stop,
+    session::{IDLE, Session},
+    volume::{CATALOG_FREE_BYTES, WRITE_FREE_BYTES},
+};
+
+/// How often a stopping store checks whether its queue is empty.
+const DRAIN_POLL: Duration = Duration::from_millis(5);
+
+/// Runs until the session fails, or until the store is stopped and its last checkpoint is saved.
+pub(crate) fn run(session: &Session) -> Result<(), Fault> {
+    let (queue, disk) = (session.queue(), session.disk());
+    let interval = disk.budget().sweep_interval();
+    let mut next_sweep = clock::now() + interval;
+    let mut sweep = None;
+    loop {
+        let seen = queue.signals.reclaimer.count();
+        let (free, stop) = (session.check_free_space()?, queue.stopping());
+        match stop {
+            Some(stop) if queue.is_drained() && free >= CATALOG_FREE_BYTES => return finish(session, stop),
+            Some(_) if free < WRITE_FREE_BYTES => return Err(Fault::Full),
+            Some(_) | None => {}
+        }
+        if clock::now() >= next_sweep {
+            next_sweep = clock::now() + interval;
+            let now_ms = session.now_ms();
+            disk.check_files()?;
+            disk.expire(now_ms)?;
+            sweep = Some(Occasion::Sweep { before: disk.index()?.segments().next_id(), now_ms });
+        }
+        if let Some(spare) = free.checked_sub(CATALOG_FREE_BYTES) {
+            if relieve_pressure(session, spare)? {
+                continue;
+            }
+            if let Some(occasion) = sweep
+                && reclaim(session, occasion, spare)?
+            {
+                continue;
+            }
+            if sweep.take().is_some() || disk.is_checkpoint_due() {
+                session.checkpoint(false)?;
+            }
+        }
+        session.update_gauges()?;
+        let until_sweep = next_sweep.saturating_duration_since(clock::now());
+        queue.signals.reclaimer.wait(seen, if stop.is_some() { DRAIN_POLL } else { until_sweep.min(IDLE) });
+    }
+}
+
+/// Takes one step towards freeing the slack of a full store. Returns false if there is nothing to do.
+fn relieve_pressure(session: &Session, spare: u64) -> Result<bool, Fault> {
+    let disk = session.disk();
+    let shortfall = disk.space()?.shortfall(session.demand());
+    if shortfall == 0 {
+        return Ok(false);
+    }
+    if disk.has_quarantine() {
+        disk.delete_quarantine();
+        session.queue().signals.writer.notify();
+        return Ok(true);
+    }
+    Ok(reclaim(session, Occasion::Pressure, spare)? || evict(session, shortfall)?)
+}
+
+/// Compacts and deletes one round of segments. Returns false if none is worth it.
+fn reclaim(session: &Session, occasion: Occasion, spare: u64) -> Result<bool, Fault> {
+    let disk = session.disk();
+    let mut index = disk.index()?;
+    let victims = disk.budget().victims(index.segments(), occasion, spare);
+    victims.iter().for_each(|id| index.segments_mut().seal(*id));
+    drop(index);
+    if victims.is_empty() {
+        return Ok(false);
+    }
+    compaction::compact(disk, &victims)?;
+    session.checkpoint(false)?;
+    Ok(true)
+}
+
+/// Removes the oldest live records from the index. Returns false if there are none.
+fn evict(session: &Session, shortfall: u64) -> Result<bool, Fault> {
+    let disk = session.disk();
+    // Each step is followed by a checkpoint, so very small steps would be slow.
+    let step = shortfall.clamp(disk.budget().reserve() / 2, disk.budget().reserve() * 2);
+    // The oldest records stay while a younger one precedes them in their room, so the cutoff may have to move on.
+    for steps in 1.. {
+        let Some(cutoff) = disk.index()?.cutoff_for(step.saturating_mul(steps)) else { break };
+        if disk.trim(cutoff, session.now_ms())? > 0 {
+            return Ok(true);
+        }
+    }
+    Ok(false)
+}
+
+/// Saves the last checkpoint. A store that found damaged records has lost them, so its stop does not count as clean.
+fn finish(session: &Session, stop: Stop) -> Result<(), Fault> {
+    let was_damaged = session.disk().index()?.remove_damaged();
+    session.checkpoint(stop == Stop::Close && !was_damaged)
+}

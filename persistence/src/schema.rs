@@ -1,0 +1,63 @@
+//! The schema number, which every version reads from the sled database at the top of `history/`.
+//!
+//! Up to schema 3 that database held the whole history. Now it holds only the number, which makes older versions refuse the
+//! store and leave it alone.
+//!
+//! Invariant: sled pads its file to half a megabyte when it opens it again. So the file `schema` holds a checksum of the
+//! database, and sled is asked only if that does not match.
+
+use std::{fs, path::Path};
+
+use crate::{
+    codec::checksum,
+    error::Fault,
+    fsutil,
+    sled_engine::{Database, MAIN_FILE, Options, SETTINGS_FILE},
+};
+
+/// The version of the layout on disk.
+pub(crate) const SCHEMA: u64 = 4;
+/// The oldest version that can be migrated.
+const SCHEMA_MIN: u64 = 2;
+
+pub(crate) const TREE: &str = "meta";
+pub(crate) const KEY: &[u8] = b"schema";
+const STAMP_FILE: &str = "schema";
+
+/// Whether `root` is known to be of the current schema without opening its database.
+pub(crate) fn is_stamped(root: &Path) -> bool {
+    fs::read_to_string(root.join(STAMP_FILE)).is_ok_and(|found| stamp_of(root).is_ok_and(|stamp| found == stamp))
+}
+
+/// The schema of a database; `None` if it has never been written to.
+pub(crate) fn read(db: &Database) -> Result<Option<u64>, Fault> {
+    let mut found = None;
+    db.scan(TREE, KEY, &mut |key, value| {
+        found = (key == KEY).then(|| <[u8; 8]>::try_from(value).map_or(0, u64::from_be_bytes));
+        Ok(std::ops::ControlFlow::Break(()))
+    })?;
+    match found {
+        Some(found) if found > SCHEMA => Err(Fault::Schema { found, supported: SCHEMA }),
+        Some(found) if found < SCHEMA_MIN => Err(Fault::Damaged(format!("schema {found} is older than {SCHEMA_MIN}"))),
+        found => Ok(found),
+    }
+}
+
+/// Marks the new directory `root` as a store of the current schema.
+pub(crate) fn create(root: &Path, options: Options) -> Result<(), Fault> {
+    let db = Database::open(root, options)?;
+    db.insert(TREE, &[(KEY, &SCHEMA.to_be_bytes())])?;
+    db.close()?;
+    [MAIN_FILE, SETTINGS_FILE].iter().try_for_each(|name| fsutil::sync(&root.join(name)))?;
+    stamp(root)
+}
+
+/// Notes that the closed database in `root` holds the current schema.
+pub(crate) fn stamp(root: &Path) -> Result<(), Fault> {
+    Ok(fs::write(root.join(STAMP_FILE), stamp_of(root)?)?)
+}
+
+fn stamp_of(root: &Path) -> std::io::Result<String> {
+    let (main, settings) = (fs::read(root.join(MAIN_FILE))?, fs::read(root.join(SETTINGS_FILE))?);
+    Ok(format!("{SCHEMA} {:08x}\n", checksum(0, &[&main, &settings])))
+}

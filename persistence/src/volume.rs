@@ -1,0 +1,85 @@
+//! What the store needs from the place that holds its bytes: files on a disk, memory, or a test double.
+
+use std::{collections::BTreeMap, io, ops::Range, path::PathBuf, sync::Arc};
+
+use bytes::Bytes;
+
+use crate::{checkpoint::Checkpoint, error::Fault, frame::FileId, generation::Noted};
+
+/// With less free space on the file system no batch is written. The rest is left for checkpoints and compaction.
+pub(crate) const WRITE_FREE_BYTES: u64 = 32 * 1024 * 1024;
+/// With less free space sled is not used: after a failed write its handle is dead and may block when it is dropped.
+pub(crate) const CATALOG_FREE_BYTES: u64 = 8 * 1024 * 1024;
+
+/// Bytes in the data directory that are not segments.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct Overhead {
+    /// The schema database and other files that do not grow.
+    pub(crate) fixed: u64,
+    pub(crate) catalog: u64,
+    pub(crate) quarantined: u64,
+}
+
+impl Overhead {
+    /// The size to which the catalog may grow if its rows take `row_bytes`. sled writes a page several times while it fills.
+    pub(crate) fn catalog_allowance(row_bytes: u64) -> u64 {
+        4 * row_bytes + 128 * 1024
+    }
+
+    /// The most that the fixed files and the catalog take, which is while the catalog is being replaced.
+    pub(crate) fn peak(&self, row_bytes: u64) -> u64 {
+        let allowance = Overhead::catalog_allowance(row_bytes);
+        self.fixed + self.catalog.max(allowance) + allowance
+    }
+}
+
+/// Called between the steps of a long operation. It shows that the disk responds, and fails if the operation is abandoned.
+pub(crate) type Progress<'a> = &'a dyn Fn() -> Result<(), Fault>;
+
+/// The segments and the catalog of one store. Several threads call it at once, and any call may block.
+pub(crate) trait Volume: Send + Sync {
+    /// Writes at the end of a file. Offset 0 creates it.
+    fn write(&self, file: FileId, offset: u64, bytes: &[u8]) -> io::Result<()>;
+
+    /// Reads ranges of a file. A range that the file does not hold completely is returned empty.
+    fn read(&self, file: FileId, ranges: &[Range<u64>]) -> io::Result<Vec<Bytes>>;
+
+    /// Makes the content of a file durable; with `None`, the names of the files.
+    fn sync(&self, file: Option<FileId>) -> io::Result<()>;
+
+    /// Shortens a file; to `None` deletes it.
+    fn truncate(&self, file: FileId, len: Option<u64>) -> io::Result<()>;
+
+    /// All files, with their lengths.
+    fn list(&self) -> io::Result<BTreeMap<FileId, u64>>;
+
+    /// Replaces the checkpoint in the catalog, atomically and durably.
+    fn save(&self, checkpoint: &Checkpoint, progress: Progress<'_>) -> Result<(), Fault>;
+
+    /// Free bytes on the file system; [`Fault::Gone`] if the store is no longer where it was opened.
+    fn free_bytes(&self) -> Result<u64, Fault>;
+
+    /// `None` if there are no files. This call does not block.
+    fn overhead(&self) -> Option<Overhead>;
+
+    /// Deletes the oldest quarantined store.
+    fn delete_quarantine(&self);
+}
+
+/// Where a volume comes from, at the start and again after a failure.
+pub(crate) trait Location: Send {
+    /// Opens the volume, creating or migrating it if necessary.
+    fn attach(&mut self) -> Result<Arc<dyn Volume>, Fault>;
+
+    /// The last checkpoint of the attached volume; the default if it is new.
+    fn checkpoint(&mut self) -> Result<Checkpoint, Fault>;
+
+    /// Moves the store away, so that the next `attach` creates an empty one. Returns where it went.
+    fn quarantine(&mut self) -> Result<PathBuf, Fault>;
+
+    /// The generation that is noted outside the store.
+    fn noted_generation(&self) -> Noted;
+
+    /// Notes a generation that is durable in the store.
+    fn note_generation(&mut self, generation: u64) -> Result<(), Fault>;
+}
