@@ -1,4 +1,4 @@
-//! Fuzzes blocks of the store, as they are and with their checksums put right: one form, or damage.
+//! Fuzzes the blocks of schema 3 that a migration reads, as they are and with their checksums corrected.
 
 #![no_main]
 

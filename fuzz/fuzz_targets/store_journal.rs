@@ -1,4 +1,4 @@
-//! Fuzzes files of the journal, as they are and with the checksums of the first entry put right: whole entries, or none.
+//! Fuzzes the journal of schema 3 that a migration reads, as it is and with its checksums corrected.
 
 #![no_main]
 

@@ -1,4 +1,4 @@
-//! Fuzzes the small table of the store, which is read before anything else: one meaning, or damage.
+//! Fuzzes the rows in sled: the catalog, and the metadata of schema 3.
 
 #![no_main]
 

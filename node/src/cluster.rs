@@ -204,6 +204,7 @@ fn member_state(state: mesh::MemberState) -> MemberState {
 pub(crate) struct Sampler {
     seen: std::collections::BTreeMap<NodeId, [mesh::LaneInfo; LANES as usize]>,
     store: persistence::Stats,
+    store_stalls: u64,
     mesh: mesh::Stats,
     udp_drops: u64,
     /// Version of the last view.
@@ -244,6 +245,8 @@ impl Sampler {
         let took = Duration::from_micros(now.commit_micros - before.commit_micros);
         metrics.history_append_duration_seconds.add(&commits, took);
         metrics.store_errors.inc_by(now.errors - before.errors);
+        let stalls = context.store.stalls();
+        metrics.store_stalls.inc_by(stalls - std::mem::replace(&mut self.store_stalls, stalls));
         metrics.store_reopens.inc_by(now.reopens - before.reopens);
         metrics.store_quarantines.inc_by(now.quarantines - before.quarantines);
         metrics.store_damaged_sections.inc_by(now.damaged - before.damaged);

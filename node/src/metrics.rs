@@ -190,9 +190,10 @@ metrics! {
     store_limit_bytes: Gauge = "Bytes they may take";
     store_free_bytes: Gauge = "Bytes that are free on their volume; 0 for a store in memory";
     store_errors: Counter = "Store operations that failed";
+    store_stalls: Counter = "Times a read, write or sync of the store blocked for more than three seconds";
     store_reopens: Counter = "Times the store was opened again after an error";
     store_quarantines: Counter = "Stores that were damaged and moved aside";
-    store_damaged_sections: Counter = "Stored sections that a read could not believe and left out";
+    store_damaged_sections: Counter = "Stored messages that a read left out because their checksum was wrong";
     store_queue_bytes: Gauge = "Bytes that wait for the store";
     memory_limit_bytes: Gauge = "Memory this process may use before it takes less; 0 without a limit";
     memory_pressure: Gauge = "What is given up because memory is short: 0 nothing, 1 newcomers, 2 polling sessions, 3 laggards, 4 volatile messages, 5 messages";

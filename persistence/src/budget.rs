@@ -148,10 +148,7 @@ impl Budget {
         let (mut victims, mut copied) = (Vec::new(), 0);
         for (id, segment) in found {
             copied += segment.live_bytes();
-            // Deleting costs nothing, so under pressure it is tried alone first.
-            let may_copy =
-                victims.is_empty() || copied > segment.live_bytes() || !matches!(occasion, Occasion::Pressure);
-            if copied > 0 && (!may_copy || copied > free || copied > self.reserve() && !victims.is_empty()) {
+            if copied > free || copied > self.reserve() && !victims.is_empty() {
                 break;
             }
             victims.push(id);

@@ -9,7 +9,7 @@ use crate::{
     disk::Disk,
     error::Fault,
     frame::{self, FileId, Header, Item},
-    index::Place,
+    index::{Place, Staged},
 };
 
 /// The bytes that are copied at a time.
@@ -62,7 +62,9 @@ fn copy(disk: &Disk, segment: u64, batch: &[Live<'_>]) -> Result<(), Fault> {
 
     let mut index = disk.index()?;
     let copies: Vec<_> = batch.iter().map(|(header, place)| (*header, index.segments().is_live(*place))).collect();
-    index.restore(segment, frame.len() as u64, copies.into_iter());
+    let mut staged = Staged::default();
+    index.restore(segment, frame.len() as u64, copies.into_iter(), &mut staged);
+    index.insert(&mut staged);
     Ok(())
 }
 

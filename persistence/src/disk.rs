@@ -23,7 +23,7 @@ use crate::{
     checkpoint::{Checkpoint, Run},
     error::Fault,
     frame::{self, FileId, Header, Item},
-    index::{Age, End, Index, Place},
+    index::{Cutoff, End, Index, Place},
     signal::lock,
     volume::Volume,
     watchdog::Watchdog,
@@ -240,13 +240,13 @@ impl Disk {
     }
 
     /// Removes the records up to `cutoff` from the index, and returns their count.
-    pub(crate) fn trim(&self, cutoff: Age, now_ms: u64) -> Result<usize, Fault> {
+    pub(crate) fn trim(&self, cutoff: Cutoff, now_ms: u64) -> Result<usize, Fault> {
         let slots = self.index()?.slots().len();
         (0..slots).map(|slot| Ok(self.index()?.trim(slot, cutoff, now_ms))).sum()
     }
 
     pub(crate) fn expire(&self, now_ms: u64) -> Result<(), Fault> {
-        self.budget.expired_ms(now_ms).map_or(Ok(()), |time_ms| self.trim((time_ms, u64::MAX), now_ms).map(drop))
+        self.budget.expired_ms(now_ms).map_or(Ok(()), |time_ms| self.trim(Cutoff::at(time_ms), now_ms).map(drop))
     }
 
     fn save(&self, checkpoint: Checkpoint) -> Result<(), Fault> {

@@ -1,65 +1,104 @@
-//! What the fuzzer feeds with bytes of a disk (`cargo xtask fuzz`); compiled for it only.
+//! What the fuzzer feeds with the bytes of a disk (`cargo xtask fuzz`); compiled for it only.
 //!
-//! Invariants: any bytes are damage or a block; with every checksum put right, so that what lies behind them is reached, a
-//! block that is accepted gives its sections and is written again byte for byte; so does the small table. A journal gives the
-//! entries before its first damage, and each can be waited for again.
+//! Invariant: any bytes are either rejected or decoded without a panic, also with their checksums corrected so that the code
+//! behind those is reached. What the present format decodes, it encodes and decodes again unchanged.
 
 use crate::{
-    block,
-    engine::HistoryStore,
-    error::EngineError,
-    journal::{self, Entry},
-    key::BlockId,
-    ledger::Ledger,
-    memory::MemoryEngine,
-    pending::{Pending, Write},
-    section::{Section, sum},
+    checkpoint::{Checkpoint, Rows, Run},
+    codec::{Input, checksum},
+    frame,
+    index::Index,
+    legacy::format::{self, Journal, Ledger},
 };
 
-const ID: BlockId = BlockId(7);
+const BLOCK: u64 = 7;
 
-/// A block, as it is and with its checksums put right.
+/// The log of a segment, as it is and as the payload of one frame, which is then applied to an index.
+///
+/// # Panics
+/// The decoder or the index broke an invariant.
+pub fn segment(data: &[u8]) {
+    let len = u32::try_from(data.len()).unwrap_or(u32::MAX);
+    let framed = [&len.to_be_bytes(), &checksum(0, &[data]).to_be_bytes(), data].concat();
+    let mut index = Index::new(&Checkpoint::default(), 1);
+    for frame in frame::decode(data).chain(frame::decode(&framed)) {
+        let encoded = frame::encode(frame.number, &frame.items);
+        assert!(frame::decode(&encoded).map(|again| again.items).eq([frame.items.clone()]));
+        index.apply(1, encoded.len() as u64, &frame.items);
+    }
+    let live =
+        index.slots().iter().flat_map(|slot| slot.entries().ascending(0, None).map(|it| slot.header(&it).size()));
+    assert_eq!(live.sum::<u64>(), index.segments().totals().live_bytes);
+    let (checkpoint, _) = index.checkpoint(Run::default());
+    assert_eq!(Checkpoint::from_rows(&checkpoint.to_rows()), Some(checkpoint));
+}
+
+/// Rows of sled, laid out as `(length u8, key, length u8, value)*`, read as a catalog and as the metadata of schema 3.
 ///
 /// # Panics
 /// A decoder broke an invariant.
-pub fn block(data: &[u8]) {
-    try_out(data);
-    let mut repaired = data.to_vec();
-    repair(&mut repaired);
-    try_out(&repaired);
-}
-
-fn try_out(value: &[u8]) {
-    let mut places = Vec::new();
-    let verdict = block::check(ID, value, &mut |place, outline| {
-        assert!(block::room(value, place, outline).len() <= value.len());
-        places.push(place);
-    });
-    let sections: Result<Vec<Section>, _> = places.iter().map(|place| block::section(ID, value, *place)).collect();
-    match (verdict, sections) {
-        (Ok(()), Ok(sections)) => {
-            let written = block::encode(ID, &sections.iter().collect::<Vec<_>>());
-            assert_eq!((written.value.as_slice(), written.places), (value, places), "a block has one form");
-        }
-        (Ok(()), Err(damage)) => panic!("{damage} in a block that was found whole"),
-        // Sections before the damage stay readable.
-        (Err(_), sections) => assert!(sections.is_ok()),
+pub fn ledger(data: &[u8]) {
+    let mut input = Input::new(data);
+    let mut field = || input.array().and_then(|[len]| input.take(len.into())).map(<[u8]>::to_vec);
+    let rows: Rows = std::iter::from_fn(|| field().zip(field())).collect();
+    if let Some(ledger) = Ledger::decode(&rows) {
+        assert!(ledger.meta.len() + ledger.trimmed.len() <= rows.len());
+    }
+    if let Some(written) = Checkpoint::from_rows(&rows).map(|checkpoint| checkpoint.to_rows()) {
+        assert_eq!(Checkpoint::from_rows(&written).map(|again| again.to_rows()), Some(written));
     }
 }
 
-/// Writes version, length and every checksum as they should be, as far as the lengths in between make sense.
+/// A block of schema 3, as it is and with its checksums corrected.
+///
+/// # Panics
+/// The decoder broke an invariant.
+pub fn block(data: &[u8]) {
+    let mut repaired = data.to_vec();
+    repair(&mut repaired);
+    for value in [data, &repaired] {
+        if let Some(writes) = format::block(BLOCK, value) {
+            assert!(
+                writes.iter().filter_map(|write| write.message()).map(|it| it.body.len()).sum::<usize>() < value.len()
+            );
+            assert!(format::block(BLOCK + 1, value).is_none(), "a block is valid under its own number only");
+        }
+    }
+}
+
+/// A journal of schema 3, as it is and with everything after the first header turned into one valid block.
+///
+/// # Panics
+/// The decoder broke an invariant.
+pub fn journal(data: &[u8]) {
+    let mut repaired = data.to_vec();
+    repair_entry(&mut repaired);
+    for file in [data, &repaired] {
+        let (whole, cut) = (Journal::decode(file), Journal::decode(&file[..file.len().saturating_sub(1)]));
+        assert!((cut.entries.len()..=cut.entries.len() + 1).contains(&whole.entries.len()), "a cut costs one entry");
+    }
+}
+
+fn repair_entry(file: &mut [u8]) -> Option<()> {
+    let (head, block) = file.split_at_mut_checked(24)?;
+    repair(block);
+    head[8..16].copy_from_slice(&BLOCK.to_be_bytes());
+    head[16..20].copy_from_slice(&u32::try_from(block.len()).ok()?.to_be_bytes());
+    let crc = checksum(0, &[&head[..20], block]);
+    head[20..].copy_from_slice(&crc.to_be_bytes());
+    Some(())
+}
+
+/// Corrects the version, the length and every checksum of a block, as far as the lengths in it make sense.
 fn repair(value: &mut [u8]) -> Option<()> {
     let len = u32::try_from(value.len()).ok()?;
-    *value.first_mut()? = 2;
+    *value.first_mut()? = format::BLOCK_VERSION;
     value.get_mut(1..5)?.copy_from_slice(&len.to_be_bytes());
-    let mut seed = sum(0, [&ID.encode(), value.get(..5)?]);
-    let head = seed;
-    value.get_mut(5..9)?.copy_from_slice(&seed.to_be_bytes());
+    let block_crc = put(value, checksum(0, &[&BLOCK.to_be_bytes()]), 0, 5, 0)?;
     let mut at = 9;
     while at < value.len() {
-        let room_len = usize::from(word(value, at + 2)?);
-        let count = word(value, at + 4)?;
-        seed = put(value, head, at, 6, room_len)?;
+        let (room_len, count) = (usize::from(word(value, at + 2)?), word(value, at + 4)?);
+        let mut seed = put(value, block_crc, at, 6, room_len)?;
         at += 10 + room_len;
         for _ in 0..count {
             let body_len = usize::try_from(u32::from_be_bytes(*value.get(at + 16..)?.first_chunk()?)).ok()?;
@@ -70,100 +109,14 @@ fn repair(value: &mut [u8]) -> Option<()> {
     Some(())
 }
 
-/// Puts the checksum of `head` bytes at `at` and the `len` bytes behind their checksum.
+/// Writes the checksum of the `head` bytes at `at` and of the `len` bytes that follow the checksum.
 fn put(value: &mut [u8], seed: u32, at: usize, head: usize, len: usize) -> Option<u32> {
     let body = at.checked_add(head + 4)?;
-    let crc = sum(seed, [value.get(at..at + head)?, value.get(body..body.checked_add(len)?)?]);
+    let crc = checksum(seed, &[value.get(at..at + head)?, value.get(body..body.checked_add(len)?)?]);
     value.get_mut(at + head..body)?.copy_from_slice(&crc.to_be_bytes());
     Some(crc)
 }
 
 fn word(value: &[u8], at: usize) -> Option<u16> {
     Some(u16::from_be_bytes(*value.get(at..)?.first_chunk()?))
-}
-
-/// A file of the journal, as it is and with the checksums of its first entry put right.
-///
-/// # Panics
-/// The decoder broke an invariant.
-pub fn journal(data: &[u8]) {
-    read_journal(data);
-    let mut repaired = data.to_vec();
-    if repair_entry(&mut repaired).is_some() {
-        read_journal(&repaired);
-    }
-}
-
-fn read_journal(file: &[u8]) {
-    let (turn, entries) = journal::decode(file);
-    for Entry { after, sections } in entries {
-        let mut waiting = Pending::default();
-        for section in sections {
-            let (slot, room, is_mark) = (section.slot(), section.room().clone(), section.is_mark());
-            waiting.apply(if is_mark { Write::Forget(slot, room) } else { Write::Append(section.into_records()) });
-        }
-        let (again, written) = journal::decode(&journal::encode(turn, after, &waiting));
-        assert_eq!((again, written.len(), written[0].after), (turn, 1, after), "what was read is not written");
-    }
-}
-
-/// Makes all but the head of an entry one block, and that whole.
-fn repair_entry(file: &mut [u8]) -> Option<()> {
-    let (head, block) = file.split_at_mut_checked(journal::HEAD_BYTES)?;
-    repair(block);
-    head[8..16].copy_from_slice(&ID.encode());
-    head[16..20].copy_from_slice(&u32::try_from(block.len()).ok()?.to_be_bytes());
-    let crc = sum(0, [&head[..20], block]);
-    head[20..].copy_from_slice(&crc.to_be_bytes());
-    Some(())
-}
-
-/// A small table, laid as `(length u8, key, length u8, value)*`: what is read of it is read again as it is written.
-///
-/// # Panics
-/// The reader broke an invariant.
-pub fn ledger(data: &[u8]) {
-    let mut store = MemoryEngine::default();
-    let mut rest = data;
-    while let Some((key, value, after)) = entry(rest) {
-        rest = after;
-        put_meta(&mut store, key, value);
-    }
-    match Ledger::read(&store) {
-        Ok(ledger) => {
-            let mut again = MemoryEngine::default();
-            match write(&ledger, &mut again).and_then(|()| Ledger::read(&again)) {
-                Ok(read) => assert_eq!(read, ledger),
-                Err(error) => panic!("{error} in what was written"),
-            }
-        }
-        Err(EngineError::Schema { found, supported } | EngineError::Outdated { found, supported }) => {
-            assert_ne!(found, supported);
-        }
-        Err(error) => assert!(matches!(error, EngineError::Damaged(_)), "{error}"),
-    }
-}
-
-fn entry(data: &[u8]) -> Option<(&[u8], &[u8], &[u8])> {
-    let (key, rest) = named(data)?;
-    let (value, rest) = named(rest)?;
-    Some((key, value, rest))
-}
-
-fn named(data: &[u8]) -> Option<(&[u8], &[u8])> {
-    let (len, rest) = data.split_first()?;
-    rest.split_at_checked(usize::from(*len))
-}
-
-fn put_meta(store: &mut MemoryEngine, key: &[u8], value: &[u8]) {
-    if let Err(error) = store.put_meta(key, Some(value)) {
-        panic!("{error}");
-    }
-}
-
-fn write(ledger: &Ledger, store: &mut MemoryEngine) -> Result<(), EngineError> {
-    let mut empty = Ledger::default();
-    ledger.write_named(store)?;
-    ledger.meta.iter().try_for_each(|(slot, value)| empty.put_meta(*slot, value, store))?;
-    ledger.trimmed.iter().try_for_each(|(slot, n)| empty.put_trimmed(*slot, *n, store))
 }

@@ -7,6 +7,7 @@ mod entries;
 mod rooms;
 mod segments;
 mod slot;
+mod staged;
 
 use std::{
     cmp::Reverse,
@@ -15,10 +16,12 @@ use std::{
 
 use bytes::Bytes;
 
+use self::entries::Age;
 pub(crate) use self::{
-    entries::{Age, Entry, Place},
+    entries::{Entry, Place},
     segments::{End, Segment, Segments, Totals},
     slot::Slot,
+    staged::Staged,
 };
 use crate::{
     checkpoint::{Checkpoint, Run, SlotState},
@@ -30,6 +33,29 @@ const FUTURE_MS: u64 = 3_600_000;
 
 /// Entries that arrived out of order and wait to be merged, by slot.
 type Late = BTreeMap<u16, Vec<Entry>>;
+
+/// The last record that retention removes. The slot decides between records of equal age, of which a batch has many.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Cutoff {
+    age: Age,
+    slot: u16,
+}
+
+impl Cutoff {
+    /// All records up to this time.
+    pub(crate) fn at(time_ms: u64) -> Cutoff {
+        Cutoff { age: (time_ms, u64::MAX), slot: u16::MAX }
+    }
+
+    /// The age of the last record to remove from a slot.
+    fn age_in(self, slot: u16) -> Option<Age> {
+        match self.age {
+            age if slot <= self.slot => Some(age),
+            (time_ms, 0) => Some((time_ms.checked_sub(1)?, u64::MAX)),
+            (time_ms, n) => Some((time_ms, n - 1)),
+        }
+    }
+}
 
 /// Slots, segments and the position of the log.
 #[derive(Debug, Default)]
@@ -86,10 +112,7 @@ impl Index {
         let mut late = Late::new();
         for item in items {
             match *item {
-                Item::Record(header) => {
-                    let is_live = !slot_mut(&mut self.slots, header.slot).is_below_floor(&header);
-                    self.add(segment, &header, is_live, &mut late);
-                }
+                Item::Record(header) => self.add(segment, &header, &mut late),
                 Item::Forget(slot, room) => {
                     self.merge(std::mem::take(&mut late));
                     slot_mut(&mut self.slots, slot).forget(room, &mut self.segments);
@@ -106,28 +129,45 @@ impl Index {
         self.merge(late);
     }
 
-    /// Adds records that are not new writes: those of a checkpointed segment, or copies that compaction made. Each comes
-    /// with whether it is live. Their frames take `len` bytes.
-    pub(crate) fn restore<'a>(&mut self, segment: u64, len: u64, records: impl Iterator<Item = (Header<'a>, bool)>) {
+    /// Counts records that are not new writes: those of a checkpointed segment, or copies that compaction made. Each comes
+    /// with whether it is live, and their frames take `len` bytes. The live ones are added to `staged`, which must be passed
+    /// to [`Index::insert`] before the index is used.
+    pub(crate) fn restore<'a>(
+        &mut self,
+        segment: u64,
+        len: u64,
+        records: impl Iterator<Item = (Header<'a>, bool)>,
+        staged: &mut Staged,
+    ) {
         self.segments.add_log(segment, len);
-        let mut late = Late::new();
-        records.for_each(|(header, is_live)| self.add(segment, &header, is_live, &mut late));
-        self.merge(late);
+        for (header, is_live) in records {
+            let place = self.segments.add_record(segment, &header);
+            if is_live { staged.push(&header, place) } else { self.segments.mark_dead(place, &header) }
+        }
+    }
+
+    /// Moves the staged records into their slots.
+    pub(crate) fn insert(&mut self, staged: &mut Staged) {
+        staged.drain(|slot, records| {
+            let slot = slot_mut(&mut self.slots, slot);
+            let late = records.filter_map(|(header, place)| slot.insert(&header, place, &mut self.segments)).collect();
+            slot.merge(late, &mut self.segments);
+        });
     }
 
     /// Applies retention to one slot, as [`Slot::trim`] describes.
-    pub(crate) fn trim(&mut self, slot: usize, cutoff: Age, now_ms: u64) -> usize {
-        let future_ms = now_ms.saturating_add(FUTURE_MS);
-        self.slots.get_mut(slot).map_or(0, |slot| slot.trim(cutoff, future_ms, &mut self.segments))
+    pub(crate) fn trim(&mut self, slot: usize, cutoff: Cutoff, now_ms: u64) -> usize {
+        let (Some(slot), future_ms) = (self.slots.get_mut(slot), now_ms.saturating_add(FUTURE_MS)) else { return 0 };
+        cutoff.age_in(slot.number()).map_or(0, |age| slot.trim(age, future_ms, &mut self.segments))
     }
 
-    /// The age up to which the oldest records take `bytes`, or the age of the newest record; `None` without records.
-    pub(crate) fn cutoff_for(&self, bytes: u64) -> Option<Age> {
+    /// The cutoff up to which the oldest records take `bytes`, or that of all records; `None` without records.
+    pub(crate) fn cutoff_for(&self, bytes: u64) -> Option<Cutoff> {
         /// A chunk is decoded only when its oldest entry is the oldest that remains.
         #[derive(PartialEq, Eq, PartialOrd, Ord)]
         enum Next {
             Chunk { slot: u16, at: usize },
-            Record { size: u64 },
+            Record { slot: u16, size: u64 },
         }
         let chunks = self.slots.iter().flat_map(|slot| {
             let ages = slot.entries().chunk_ages().enumerate();
@@ -138,11 +178,12 @@ impl Index {
             match next {
                 Next::Chunk { slot, at } => {
                     let slot = self.slot(slot)?;
-                    let record =
-                        |entry: Entry| Reverse((entry.age(), Next::Record { size: slot.header(&entry).size() }));
+                    let record = |entry: Entry| {
+                        Reverse((entry.age(), Next::Record { slot: slot.number(), size: slot.header(&entry).size() }))
+                    };
                     oldest.extend(slot.entries().chunk(at).map(record));
                 }
-                Next::Record { size } => (sum, cutoff) = (sum + size, Some(age)),
+                Next::Record { slot, size } => (sum, cutoff) = (sum + size, Some(Cutoff { age, slot })),
             }
         }
         cutoff
@@ -184,11 +225,11 @@ impl Index {
         slots + self.segments.iter().len() as u64 * 48 + self.segments.totals().records / 8
     }
 
-    fn add(&mut self, segment: u64, header: &Header<'_>, is_live: bool, late: &mut Late) {
-        let place = self.segments.add_record(segment, header);
-        if !is_live {
+    fn add(&mut self, segment: u64, header: &Header<'_>, late: &mut Late) {
+        let (place, slot) = (self.segments.add_record(segment, header), slot_mut(&mut self.slots, header.slot));
+        if slot.is_below_floor(header) {
             self.segments.mark_dead(place, header);
-        } else if let Some(entry) = slot_mut(&mut self.slots, header.slot).insert(header, place, &mut self.segments) {
+        } else if let Some(entry) = slot.insert(header, place, &mut self.segments) {
             late.entry(header.slot).or_default().push(entry);
         }
     }

@@ -15,7 +15,7 @@ use crate::{
     codec::{Input, to_usize},
     error::Fault,
     frame::{self, FileId, Header, Item},
-    index::Index,
+    index::{Index, Staged},
     volume::Volume,
     watchdog::Watchdog,
 };
@@ -54,10 +54,16 @@ impl<'a> Recovery<'a> {
         let mut listed: Vec<_> = checkpoint.segments.iter().collect();
         listed.sort_by_key(|(_, segment)| segment.newest_ms);
         let mut remaining: u64 = listed.iter().map(|(_, segment)| segment.bodies_len).sum();
+        let mut staged = Staged::default();
         for (id, segment) in listed {
-            self.restore(&mut index, *id, segment, remaining <= VERIFIED_BYTES)?;
+            self.restore(&mut index, *id, segment, remaining <= VERIFIED_BYTES, &mut staged)?;
             remaining -= segment.bodies_len;
+            if staged.is_full() {
+                index.insert(&mut staged);
+            }
         }
+        index.insert(&mut staged);
+        drop(staged);
 
         for (file, len) in self.files.range(FileId::Log(checkpoint.tail)..=FileId::Log(u64::MAX)) {
             self.replay(&mut index, file.segment(), *len, end_frame.unwrap_or(u64::MAX))?;
@@ -81,7 +87,14 @@ impl<'a> Recovery<'a> {
         Ok(metas)
     }
 
-    fn restore(&self, index: &mut Index, id: u64, segment: &SegmentState, verify: bool) -> Result<(), Fault> {
+    fn restore(
+        &self,
+        index: &mut Index,
+        id: u64,
+        segment: &SegmentState,
+        verify: bool,
+        staged: &mut Staged,
+    ) -> Result<(), Fault> {
         let log = self.read(FileId::Log(id), 0..segment.log_len)?;
         let headers = frame::headers(&log).ok_or_else(|| damaged(id))?;
         let records = || (0..).zip(&headers).map(|(ordinal, header)| (*header, !segment.dead.contains(ordinal)));
@@ -92,7 +105,7 @@ impl<'a> Recovery<'a> {
                 return Err(damaged(id));
             }
         }
-        index.restore(id, log.len() as u64, records());
+        index.restore(id, log.len() as u64, records(), staged);
         let end = index.segments().end(id);
         if (end.log_len, end.bodies_len) == (segment.log_len, segment.bodies_len) { Ok(()) } else { Err(damaged(id)) }
     }

@@ -16,12 +16,12 @@ fn check(sizes: &[usize], total: u64, percent: u64) {
 
 #[test]
 fn bursts_of_mixed_sizes_stay_within_max_bytes() {
-    check(&MIXED, 3 * MAX_BYTES, 70);
+    check(&MIXED, 2 * MAX_BYTES, 70);
 }
 
 #[test]
 fn most_of_max_bytes_holds_small_messages() {
-    check(&[200], MAX_BYTES / 4 * 5, 70);
+    check(&[200], MAX_BYTES, 70);
 }
 
 #[test]

@@ -1,13 +1,16 @@
 // The store under a hard kill and under damage, in short; `cargo xtask kill-store` and `damage-store` are the long forms.
 
 import assert from "node:assert/strict";
+import { mkdtempSync, rmSync, writeFileSync } from "node:fs";
+import { tmpdir } from "node:os";
 import { after, describe, test } from "node:test";
 import { closeAll, connect, freshRoom, join, publish, range } from "./lib/client.mjs";
 import { startCluster } from "./lib/cluster.mjs";
 import { SHORT, runCase } from "./lib/damage.mjs";
 import { SETTINGS, killRound } from "./lib/kill.mjs";
 import { onSlowDisk } from "./lib/slow_disk.mjs";
-import { message, proven, stored } from "./lib/store.mjs";
+import { message, proven, readiness, stored } from "./lib/store.mjs";
+import { until } from "./lib/wait.mjs";
 
 test("a process on a disk that needs 300 ms for each sync loses no more when it is killed", async () => {
   const cluster = await startCluster(1, [], SETTINGS, onSlowDisk(300));
@@ -15,6 +18,31 @@ test("a process on a disk that needs 300 ms for each sync loses no more when it 
     const { acked } = await killRound(cluster.nodes[0], 900);
     assert.ok(acked > 100, `only ${acked} acked`);
   } finally {
+    closeAll();
+    await cluster.stop();
+  }
+});
+
+test("a sync that does not return shows in the log, the probe and the metrics, and the node recovers", async () => {
+  const folder = mkdtempSync(`${tmpdir()}/starling-stall-`);
+  const cluster = await startCluster(1, [], {}, onSlowDisk(0, `${folder}/gate`));
+  try {
+    const [node] = cluster.nodes;
+    const [room, socket] = [freshRoom(), await connect(node.url)];
+    const state = async () => (await readiness(node)).store_open;
+    writeFileSync(`${folder}/gate`, "");
+    await publish(socket, room, "m", message(room, 1));
+    await until(async () => /stalled/.test(await state()), 20_000, () => "the stall to be reported");
+    assert.match(await (await fetch(`${node.admin}/metrics`)).text(), /^starling_store_stalls_total [1-9]/m);
+    rmSync(`${folder}/gate`);
+    await until(async () => (await state()) === "ok", 20_000, () => "the store to recover");
+    assert.match(node.log.join("\n"), /the disk is stalled/);
+    await publish(socket, room, "m", message(room, 2));
+    await node.stop("SIGTERM");
+    await node.start();
+    assert.deepEqual((await stored(await connect(node.url), room)).map((item) => item.n), [1, 2]);
+  } finally {
+    rmSync(folder, { recursive: true });
     closeAll();
     await cluster.stop();
   }

@@ -84,6 +84,8 @@ enum Command {
     KillStore(store::Kill),
     /// Bit flips, cuts, missing files, full and broken disks: the process lives, no wrong byte, it recovers by itself.
     DamageStore(store::Damage),
+    /// Write 10 GB into a store in unpaced bursts: no hang, files within max_bytes; reports usable share, open time and memory.
+    StoreBurst(store::Burst),
     /// Measure what an idle client costs the server in memory.
     Idle(idle::Options),
     /// The WebSocket cases of the Autobahn suite against the client port; the last line counts them.
@@ -119,6 +121,7 @@ fn main() -> ExitCode {
         Command::Plant(options) => plant::command(&options),
         Command::KillStore(options) => store::kill(&options),
         Command::DamageStore(options) => store::damage(&options),
+        Command::StoreBurst(options) => store::burst(&options),
         Command::Idle(options) => idle::command(&options),
         Command::Autobahn(options) => autobahn::command(&options),
         Command::Joins(options) => trials::joins(&options),

@@ -174,7 +174,7 @@ keys! {
 
         store.kind: "Where recent history lives: \"sled\" (on disk) or \"memory\" (gone at restart).";
         store.dir: "Directory of the embedded store.";
-        store.max_bytes: "What the store's files may take (a quarter of it is live); the oldest history goes first. In memory at most a quarter of\n`limits.memory_bytes`.";
+        store.max_bytes: "What the store's files may take (most of it holds history); the oldest history goes first. In memory at most a quarter of\n`limits.memory_bytes`.";
         store.history.size: "Newest messages kept per room.";
         store.history.ttl: "Oldest age kept.";
 

@@ -44,7 +44,7 @@ fn main() {
         for (max_bytes, size) in
             [16 * MIB, 256 * MIB].into_iter().flat_map(|max| [200, 10_000, 900_000].map(|size| (max, size)))
         {
-            report(&Load { max_bytes, total: (2 * max_bytes).max(128 * MIB), sizes: &[size], rooms: 10_000 });
+            report(&Load { max_bytes, total: max_bytes + 32 * MIB, sizes: &[size], rooms: 10_000 });
         }
     }
     if wanted("restart") {
@@ -110,7 +110,7 @@ fn reopen(load: &Load<'_>, dir: &Path) {
     let opened = open(Kind::Sled(load::config(dir, load.max_bytes)), START_MS).unwrap();
     let (took, live) = (began.elapsed(), opened.store.stats().live_bytes);
     assert!(opened.quarantined.is_none() && live > load.total / 10 * 9);
-    let (resident, peak, began) = (memory("VmRSS"), memory("VmHWM"), Instant::now());
+    let (cpu_ms, resident, peak, began) = (cpu_ms(), memory("VmRSS"), memory("VmHWM"), Instant::now());
     for count in 0..READS {
         let Record { slot, room, .. } = load.record(count.into(), Bytes::new());
         let query =
@@ -120,8 +120,16 @@ fn reopen(load: &Load<'_>, dir: &Path) {
         assert!(!page.recv().unwrap().unwrap().records.is_empty());
     }
     let read = began.elapsed() / READS;
-    println!("  open: {took:.2?}, {resident} MiB resident (peak {peak} MiB); the last 20 of a room: {read:.0?}");
+    println!(
+        "  open: {took:.2?} ({cpu_ms} ms of CPU),  {resident} MiB resident (peak {peak} MiB); the last 20 of a room: {read:.0?}"
+    );
     opened.store.close().unwrap();
+}
+
+/// The CPU time of the calling thread, which is what an open takes on an idle machine.
+fn cpu_ms() -> u64 {
+    let times = fs::read_to_string("/proc/thread-self/schedstat").unwrap();
+    times.split(' ').next().unwrap().parse::<u64>().unwrap() / 1_000_000
 }
 
 /// A figure of this process in MiB.

@@ -70,9 +70,17 @@ fn eviction_takes_the_oldest_by_time_whatever_the_order_of_arrival() {
 fn records_with_one_time_are_evicted_by_offset() {
     let rig = Rig::new();
     let store = rig.open().store;
-    write(&rig, &store, (1..=2500).map(|n| large(1, n, NOW)));
+    write(&rig, &store, (1..=1800).map(|n| large(1, n, NOW)));
     let kept = offsets(&store);
-    assert!(kept.len() > 1250 && kept.iter().copied().eq(kept[0]..=2500));
+    assert!(kept.len() > 1250 && kept.iter().copied().eq(kept[0]..=1800));
+}
+
+#[test]
+fn a_batch_with_one_time_and_one_offset_is_not_evicted_whole() {
+    let rig = Rig::new();
+    let store = rig.open().store;
+    write(&rig, &store, (0..20).map(|slot| Record { body: vec![7; 900_000].into(), ..large(slot, 1, NOW) }));
+    assert!(by_slot(&store).len() >= 14);
 }
 
 #[test]
@@ -106,10 +114,10 @@ fn expiry_leaves_no_gap_and_is_not_held_up_by_a_wrong_clock() {
 fn metas_and_markers_fit_into_a_full_store() {
     let rig = Rig::new();
     let store = rig.open().store;
-    write(&rig, &store, (1..=2000).map(|n| large(1, n, NOW + n)));
+    write(&rig, &store, (1..=1650).map(|n| large(1, n, NOW + n)));
     for slot in 0..4096 {
         store.put_marker(slot, vec![1; 64].into()).unwrap();
-        store.put_meta(slot, vec![2; 1000].into()).unwrap();
+        store.put_meta(slot, vec![2; 500].into()).unwrap();
     }
     write(&rig, &store, []);
     store.close().unwrap();

@@ -40,8 +40,22 @@ function flip(file, share) {
 }
 const garbage = (length) => Buffer.from(range(0, length).map((n) => (n * 7919 + 13) % 251));
 const files = (dir) => path(dir, "history");
-const main = (dir) => path(dir, "history", "db");
-const snapshots = (dir) => fs.readdirSync(files(dir)).filter((name) => name.startsWith("snap"));
+const segments = (dir) => path(files(dir), "segments");
+const largest = (dir, extension) =>
+  fs
+    .readdirSync(segments(dir))
+    .filter((name) => name.endsWith(extension))
+    .map((name) => path(segments(dir), name))
+    .sort((a, b) => at(b, 1) - at(a, 1))[0];
+/** The file with the bodies of the messages. */
+const main = (dir) => largest(dir, ".bodies");
+const catalog = (dir) => path(files(dir), fs.readdirSync(files(dir)).find((name) => name.startsWith("catalog-")));
+const snapshots = (dir) => fs.readdirSync(catalog(dir)).filter((name) => name.startsWith("snap"));
+const OTHER_FILES = [
+  ["log of a segment", (dir) => largest(dir, ".log")],
+  ["catalog", (dir) => path(catalog(dir), "db")],
+  ["schema database", (dir) => path(files(dir), "db")],
+];
 
 /** Damage done while the process is down: `[name, what is done to the data directory, signal that ended the process]`. */
 const WHILE_DOWN = [
@@ -53,15 +67,21 @@ const WHILE_DOWN = [
   ...[0.05, 0.4, 0.75].map((share) => [`4 KiB zeroed at ${share * 100} %`, (dir) => write(main(dir), at(main(dir), share), Buffer.alloc(4096))]),
   ["main file full of garbage", (dir) => fs.writeFileSync(main(dir), garbage(100_000))],
   ["main file missing", (dir) => fs.rmSync(main(dir))],
-  ["settings of the engine missing", (dir) => fs.rmSync(path(files(dir), "conf"))],
-  ["settings of the engine garbled", (dir) => fs.writeFileSync(path(files(dir), "conf"), garbage(40))],
-  ["snapshots missing", (dir) => snapshots(dir).forEach((name) => fs.rmSync(path(files(dir), name)))],
-  ["snapshots garbled", (dir) => snapshots(dir).forEach((name) => fs.writeFileSync(path(files(dir), name), garbage(600)))],
+  ...OTHER_FILES.flatMap(([name, file]) => [
+    [`${name} with a flipped bit`, (dir) => flip(file(dir), 0.5)],
+    [`${name} cut`, (dir) => fs.truncateSync(file(dir), at(file(dir), 0.5))],
+    [`${name} missing`, (dir) => fs.rmSync(file(dir))],
+  ]),
+  ["settings of the engine missing", (dir) => fs.rmSync(path(catalog(dir), "conf"))],
+  ["settings of the engine garbled", (dir) => fs.writeFileSync(path(catalog(dir), "conf"), garbage(40))],
+  ["snapshots missing", (dir) => snapshots(dir).forEach((name) => fs.rmSync(path(catalog(dir), name)))],
+  ["snapshots garbled", (dir) => snapshots(dir).forEach((name) => fs.writeFileSync(path(catalog(dir), name), garbage(600)))],
   ["the store missing", (dir) => fs.rmSync(files(dir), { recursive: true })],
   ["an empty store in its place", (dir) => (fs.rmSync(files(dir), { recursive: true }), fs.mkdirSync(files(dir)))],
   ["a file in its place", (dir) => (fs.rmSync(files(dir), { recursive: true }), fs.writeFileSync(files(dir), "x"))],
   ["generation missing", (dir) => fs.rmSync(path(dir, "generation"))],
   ["generation garbled", (dir) => fs.writeFileSync(path(dir, "generation"), garbage(30))],
+  ["generation with a flipped digit", (dir) => write(path(dir, "generation"), 0, Buffer.from("9"))],
   ["lock missing", (dir) => fs.rmSync(path(dir, "lock"))],
   ["the whole data directory missing", (dir) => fs.rmSync(dir, { recursive: true })],
 ].map(([name, damage]) => ({ name: `down: ${name}`, story: (subject) => whileDown(subject, damage) }));
@@ -71,12 +91,13 @@ const WHILE_UP = [
   { name: "the data directory is deleted", loses: true, hurt: ({ dir }) => (fs.rmSync(dir, { recursive: true }), () => {}) },
   { name: "the store is moved away", loses: true, hurt: ({ dir }) => (fs.renameSync(files(dir), path(dir, "elsewhere")), () => {}) },
   { name: "the main file is deleted", loses: true, hurt: ({ dir }) => (fs.rmSync(main(dir)), () => {}) },
+  { name: "the catalog is deleted", hurt: ({ dir }) => (fs.rmSync(catalog(dir), { recursive: true }), () => {}) },
   { name: "the main file is filled with garbage", later: true, hurt: ({ dir }) => (write(main(dir), 0, garbage(at(main(dir), 1))), () => {}) },
   {
     name: "a limit on the size of files is reached",
     refuses: true,
     hurt: ({ node, dir }) => {
-      run("prlimit", `--fsize=${at(main(dir), 1)}:unlimited`, `--pid=${node.pid}`);
+      run("prlimit", "--fsize=1:unlimited", `--pid=${node.pid}`);
       return () => run("prlimit", "--fsize=unlimited:unlimited", `--pid=${node.pid}`);
     },
   },
@@ -106,6 +127,7 @@ export const SHORT = [
   "down: a bit flipped at 50 %",
   "down: main file cut at 50 %",
   "down: main file missing",
+  "down: log of a segment with a flipped bit",
   "down: settings of the engine garbled",
   "up: the data directory is deleted",
   "up: a limit on the size of files is reached",

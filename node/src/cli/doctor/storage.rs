@@ -127,7 +127,10 @@ fn unreadable(error: &str) -> Finding {
 /// Opens a copy.
 fn opened(dir: &Path, bytes: u64) -> io::Result<Finding> {
     let copy = Copy::of(dir)?;
-    let opened = match persistence::open(Kind::Sled(persistence::Config::new(&copy.0)), clock::wall_ms()) {
+    // Without limits the copy is neither compacted nor evicted while it is examined.
+    let config =
+        persistence::Config { retention: Duration::MAX, max_bytes: u64::MAX, ..persistence::Config::new(&copy.0) };
+    let opened = match persistence::open(Kind::Sled(config), clock::wall_ms()) {
         Ok(opened) => opened,
         Err(error) => return Ok(Finding::fail(STORE, error.to_string(), "run the version that wrote it")),
     };

@@ -1,6 +1,6 @@
 //! `starling history export`.
 
-use std::collections::HashMap;
+use std::collections::HashSet;
 use std::fs::{self, OpenOptions};
 use std::io::{BufWriter, Write};
 use std::os::unix::fs::OpenOptionsExt;
@@ -62,22 +62,20 @@ fn write(offline: &Offline, dir: &Path, out: &mut dyn Write) -> anyhow::Result<C
     let is_deleted = |record: &Record| {
         RoomKey::from_bytes(record.room.clone()).is_some_and(|room| record.time_ms < forgotten.until(&room))
     };
-    let mut newest: HashMap<Bytes, u64> = HashMap::new();
+    let mut rooms: HashSet<Bytes> = HashSet::new();
     let damaged = offline.scan(|record| {
         if is_deleted(&record) {
             return Ok(());
         }
-        let newest = newest.entry(record.room.clone()).or_default();
-        // A message that was written twice is told once.
-        if *newest < record.n {
-            *newest = record.n;
-            totals.messages += 1;
-            put(&Line::Message(record))?;
-        }
-        Ok(())
+        rooms.insert(record.room.clone());
+        totals.messages += 1;
+        put(&Line::Message(record))
     })?;
-    anyhow::ensure!(damaged == 0, "{damaged} parts of the store are damaged; a node that is started sets them aside");
+    anyhow::ensure!(
+        damaged == 0,
+        "{damaged} messages in the store are damaged and were removed from it: export again for the others"
+    );
     put(&Line::End(totals))?;
     out.flush().context("cannot write the file")?;
-    Ok(Carried { rooms: newest.len(), totals, clean: offline.clean })
+    Ok(Carried { rooms: rooms.len(), totals, clean: offline.clean })
 }

@@ -18,6 +18,8 @@ use crate::clock;
 const FOREVER: Duration = Duration::from_secs(100 * 365 * 24 * 3600);
 /// About as much of the store as is in memory at a time.
 const PAGE_BYTES: usize = 1 << 20;
+/// An import waits while more than this is not yet durable.
+const QUEUED_BYTES_MAX: usize = 8 << 20;
 /// How often a full queue of the store is tried again, and for how long.
 const RETRY_PAUSE: Duration = Duration::from_millis(10);
 const RETRIES: u32 = 3_000;
@@ -48,7 +50,7 @@ impl Offline {
         Ok(Offline { store: opened.store, heads: opened.heads.unwrap_or_default(), states, clean })
     }
 
-    /// Hands out every message, those of one room in the order of their offsets; answers how many parts are damaged.
+    /// Visits every message once, by slot and offset, and returns the number of damaged ones.
     pub(super) fn scan(&self, mut visit: impl FnMut(Record) -> anyhow::Result<()>) -> anyhow::Result<u64> {
         let mut damaged = 0;
         let mut next = Some(Cursor::default());
@@ -69,7 +71,13 @@ impl Offline {
     }
 
     pub(super) fn append(&self, records: &[Record]) -> anyhow::Result<()> {
-        patiently(|| self.store.append(records.to_vec()))
+        // The queue of the store would refuse a message that is larger than it, so the backpressure is applied here.
+        patiently(|| {
+            if self.store.queued_bytes() > QUEUED_BYTES_MAX {
+                return Err(AppendError::QueueFull);
+            }
+            self.store.append_unbounded(records.to_vec())
+        })
     }
 
     pub(super) fn forget(&self, slot: u16, room: &Bytes) -> anyhow::Result<()> {
@@ -79,7 +87,7 @@ impl Offline {
     /// Gives the store back.
     pub(super) fn close(self) -> anyhow::Result<()> {
         for (slot, state) in &self.states {
-            patiently(|| self.store.put_meta(*slot, state.clone()))?;
+            self.store.put_meta(*slot, state.clone())?;
         }
         self.store.close().context("the store was not closed cleanly: its rooms get new epochs")
     }

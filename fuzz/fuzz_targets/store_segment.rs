@@ -1,0 +1,7 @@
+//! Fuzzes the log of a segment, and the index that is built from it.
+
+#![no_main]
+
+use libfuzzer_sys::fuzz_target;
+
+fuzz_target!(|data: &[u8]| persistence::fuzzing::segment(data));
