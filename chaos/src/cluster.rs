@@ -5,10 +5,9 @@
 
 use std::fs::File;
 use std::io::Read as _;
-use std::net::{SocketAddr, TcpListener, UdpSocket};
+use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::process::{ExitStatus, Stdio};
-use std::sync::atomic::{AtomicU16, Ordering};
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, bail};
@@ -19,7 +18,9 @@ use tokio::time::{Instant, sleep, timeout};
 
 use crate::balancer::{self, Backend};
 use crate::network::Network;
+use crate::ports::free_ports;
 use crate::stage::Door;
+use crate::status::{Report, Status};
 
 /// How long a node may take to end when it is asked to.
 const STOP_PATIENCE: Duration = Duration::from_secs(30);
@@ -68,38 +69,6 @@ struct Node {
     child: Option<Child>,
 }
 
-/// What `starling status --json` says, as far as it matters here.
-#[derive(Clone, Debug, Deserialize)]
-pub(crate) struct Status {
-    pub(crate) cluster: Report,
-}
-
-/// See [`Status`].
-#[derive(Clone, Debug, Deserialize)]
-pub(crate) struct Report {
-    members: Vec<Member>,
-    links: Vec<Link>,
-    safe_to_lose_one: bool,
-    #[serde(default)]
-    unsafe_because: Option<String>,
-    /// Absent in binaries that keep one copy and do not say so.
-    #[serde(default)]
-    copies: u8,
-}
-
-#[derive(Clone, Debug, Deserialize)]
-struct Member {
-    node: String,
-    state: String,
-    connections: Option<u64>,
-}
-
-#[derive(Clone, Debug, Deserialize)]
-struct Link {
-    node: String,
-    state: String,
-}
-
 /// Who has which part in a room, by index.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Triple {
@@ -113,41 +82,6 @@ struct Placement {
     owner: Option<String>,
     replica: Option<String>,
     witness: Option<String>,
-}
-
-impl Report {
-    fn alive(&self) -> usize {
-        self.members.iter().filter(|member| member.state == "alive").count()
-    }
-
-    /// Names of those that are given up.
-    pub(crate) fn down(&self) -> Vec<&str> {
-        self.members.iter().filter(|member| member.state == "down").map(|member| member.node.as_str()).collect()
-    }
-
-    /// Connections of a node; 0 if they are not known.
-    pub(crate) fn connections(&self, node: &str) -> u64 {
-        self.members.iter().find(|member| member.node == node).and_then(|member| member.connections).unwrap_or(0)
-    }
-
-    /// Nodes that hold each message before anybody sees it.
-    pub(crate) fn copies(&self) -> u8 {
-        self.copies
-    }
-
-    /// What keeps a cluster of so many from being whole; `None` if nothing does.
-    fn ill(&self, size: usize) -> Option<String> {
-        if self.alive() != size {
-            return Some(format!("{} alive", self.alive()));
-        }
-        let alive = |node: &str| self.members.iter().any(|member| member.node == node && member.state == "alive");
-        if let Some(link) = self.links.iter().find(|link| link.state != "up" && alive(&link.node)) {
-            return Some(format!("the link to {} is {}", link.node, link.state));
-        }
-        let could = self.copies >= 2 && size >= 3;
-        let why = || self.unsafe_because.clone().unwrap_or_else(|| "not safe to lose a node".to_owned());
-        (could && !self.safe_to_lose_one).then(why)
-    }
 }
 
 impl Cluster {
@@ -185,6 +119,17 @@ impl Cluster {
         let nodes = ports.into_iter().enumerate().map(node).collect();
         let binary = binary.canonicalize().with_context(|| format!("there is no {}", binary.display()))?;
         Ok(Cluster { binary, dir: dir.to_owned(), network, nodes })
+    }
+
+    /// Replaces the configuration file of the nodes that start from now on.
+    pub(crate) fn configure(&self, toml: &str) -> Result<()> {
+        std::fs::write(self.dir.join("starling.toml"), toml).context("cannot write the configuration")
+    }
+
+    /// Replaces the binary of the nodes that start from now on.
+    pub(crate) fn set_binary(&mut self, binary: &Path) -> Result<()> {
+        self.binary = binary.canonicalize().with_context(|| format!("there is no {}", binary.display()))?;
+        Ok(())
     }
 
     /// A command of the binary where node `index` lives.
@@ -246,11 +191,31 @@ impl Cluster {
         &self.nodes[index].name
     }
 
+    /// The address of the node's admin port.
+    pub(crate) fn admin(&self, index: usize) -> SocketAddr {
+        self.nodes[index].admin
+    }
+
+    /// The node's data directory.
+    pub(crate) fn data_dir(&self, index: usize) -> PathBuf {
+        self.dir.join(format!("data-{index}"))
+    }
+
+    /// The node's process id. It stays valid after the process has exited, until this type waits for the process.
+    pub(crate) fn pid(&self, index: usize) -> Result<Pid> {
+        let pid = self.nodes[index].child.as_ref().and_then(Child::id).and_then(|pid| i32::try_from(pid).ok());
+        pid.and_then(Pid::from_raw).with_context(|| format!("{} does not run", self.name(index)))
+    }
+
     /// Sends a signal.
     pub(crate) fn signal(&self, index: usize, signal: Signal) -> Result<()> {
-        let pid = self.nodes[index].child.as_ref().and_then(Child::id).and_then(|pid| i32::try_from(pid).ok());
-        let pid = pid.and_then(Pid::from_raw).with_context(|| format!("{} does not run", self.name(index)))?;
-        Ok(kill_process(pid, signal)?)
+        Ok(kill_process(self.pid(index)?, signal)?)
+    }
+
+    /// Waits until the node's process has exited.
+    pub(crate) async fn wait(&mut self, index: usize) -> Result<ExitStatus> {
+        let mut child = self.nodes[index].child.take().with_context(|| format!("gw-{index} does not run"))?;
+        Ok(child.wait().await?)
     }
 
     /// SIGKILL.
@@ -357,34 +322,15 @@ impl Cluster {
     fn check_alive(&mut self, index: usize) -> Result<()> {
         let node = &mut self.nodes[index];
         if let Some(status) = node.child.as_mut().and_then(|child| child.try_wait().ok().flatten()) {
-            let log = std::fs::read_to_string(self.dir.join(format!("gw-{index}.log"))).unwrap_or_default();
-            let tail: Vec<&str> = log.lines().rev().take(20).collect();
-            let tail: Vec<&str> = tail.into_iter().rev().collect();
-            bail!("{} ended by itself: {status}\n{}", node.name, tail.join("\n"));
+            bail!("{} ended by itself: {status}\n{}", self.name(index), self.log_tail(index));
         }
         Ok(())
     }
-}
 
-/// Ports that were free a moment ago: for clients, admin (TCP) and the mesh (UDP).
-fn free_ports() -> Result<(u16, u16, u16)> {
-    let tcp = |port: u16| TcpListener::bind(("127.0.0.1", port)).is_ok();
-    let udp = |port: u16| UdpSocket::bind(("127.0.0.1", port)).is_ok();
-    Ok((free_port(tcp)?, free_port(tcp)?, free_port(udp)?))
-}
-
-/// One that is free and was not given out before. From 32,768 on systems lend ports to outgoing connections, also one that a node
-/// is about to listen on.
-fn free_port(is_free: impl Fn(u16) -> bool) -> Result<u16> {
-    static GIVEN: AtomicU16 = AtomicU16::new(0);
-    const PORTS: std::ops::Range<u16> = 10_000..32_768;
-    let first = usize::try_from(std::process::id())? * 101 % PORTS.len();
-    for _ in PORTS {
-        let next = first + usize::from(GIVEN.fetch_add(1, Ordering::Relaxed));
-        let port = PORTS.start + u16::try_from(next % PORTS.len())?;
-        if is_free(port) {
-            return Ok(port);
-        }
+    /// The last lines of the node's log.
+    pub(crate) fn log_tail(&self, index: usize) -> String {
+        let log = std::fs::read_to_string(self.dir.join(format!("gw-{index}.log"))).unwrap_or_default();
+        let lines: Vec<&str> = log.lines().collect();
+        lines[lines.len().saturating_sub(20)..].join("\n")
     }
-    bail!("no port is free")
 }

@@ -3,7 +3,8 @@
 //! How to read it: `record` (what is evidence) → `check` (what is promised) → `round` (burst, fault, healing, judgement) →
 //! `test` (rounds on processes) → `kill`, `stop`, `cut`, `scale`, `roll`, `sessions` (the faults). `fleet` starts the clients:
 //! `publisher`, `subscriber`, `official`; `cluster` and `network` hold the processes. `cargo xtask chaos` builds everything and
-//! starts the program; whoever has other nodes uses [`Rounds`].
+//! starts the program; whoever has other nodes uses [`Rounds`]. `operations` is a separate trial on the same `cluster`: it checks
+//! stored history through the HTTP API.
 //!
 //! Invariants: exit code 0 when every promise held, 1 when one did not or nothing could be shown, 77 when a fault cannot be
 //! made on this machine; servers' logs are no evidence.
@@ -19,8 +20,10 @@ mod fleet;
 mod kill;
 mod network;
 mod official;
+mod operations;
 mod packet;
 mod pause;
+mod ports;
 mod publisher;
 mod record;
 mod returns;
@@ -29,6 +32,7 @@ mod round;
 mod scale;
 mod sessions;
 mod stage;
+mod status;
 mod stop;
 mod subscriber;
 mod test;
@@ -69,6 +73,10 @@ enum Command {
     Roll(roll::RollArgs),
     /// kill -9 of the node that hundreds of official clients are on: they come back to their sessions on others.
     Sessions(sessions::SessionsArgs),
+    /// Restarts, crashes, new disks, scaling and full stops under load; all history is read back after every step.
+    Operations(operations::OperationsArgs),
+    /// A cluster of an older binary is upgraded node by node under load; all history is read back after every node.
+    Upgrade(operations::UpgradeArgs),
 }
 
 /// The program.
@@ -110,6 +118,8 @@ fn run(command: Command) -> anyhow::Result<bool> {
             Command::Scale(args) => scale::run(args).await,
             Command::Roll(args) => roll::run(args).await,
             Command::Sessions(args) => sessions::run(args).await,
+            Command::Operations(args) => operations::run(args).await,
+            Command::Upgrade(args) => operations::upgrade(args).await,
         }
     })
 }

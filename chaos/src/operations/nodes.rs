@@ -1,0 +1,193 @@
+//! The node processes of a run: starts and stops them, waits until they are ready or safe, and measures them.
+//!
+//! Invariants: a node receives requests from the time it is ready until it exits; a node that exits unexpectedly, or with an
+//! error after SIGTERM, fails the run.
+
+use std::path::Path;
+use std::rc::Rc;
+use std::time::Duration;
+
+use anyhow::{Context as _, Result, bail, ensure};
+use bytesize::ByteSize;
+use rustix::process::Signal;
+use tokio::time::{Instant, sleep};
+
+use super::api::{self, Api};
+use super::throttle::Throttle;
+use super::usage::{self, Usage};
+use crate::cluster::Cluster;
+use crate::status::Report;
+
+/// How often a starting or stopping process is polled.
+const PROCESS_POLL: Duration = Duration::from_millis(25);
+/// How often a node's report is requested.
+const REPORT_POLL: Duration = Duration::from_millis(200);
+/// The figures of a report are up to two seconds old, so "safe" counts only after it has lasted longer than that.
+const SAFE_FOR: Duration = Duration::from_millis(2_500);
+
+/// A point in time, with the CPU time that all nodes had used until then.
+#[derive(Clone, Copy)]
+pub(super) struct Moment {
+    pub(super) time: Instant,
+    pub(super) cpu: Duration,
+}
+
+/// A cluster under test. Dropping it kills the nodes.
+pub(super) struct Nodes {
+    /// Declared before `cluster`, so that its thread ends before the processes are killed.
+    throttle: Throttle,
+    cluster: Cluster,
+    api: Rc<Api>,
+    patience: Duration,
+    /// The CPU time of the processes that have exited.
+    past_cpu: Duration,
+}
+
+impl Nodes {
+    /// `patience` limits each wait for a stop, for readiness and for safety.
+    pub(super) fn new(cluster: Cluster, patience: Duration) -> Nodes {
+        Nodes { throttle: Throttle::default(), cluster, api: Rc::default(), patience, past_cpu: Duration::ZERO }
+    }
+
+    /// The client that reaches the ready nodes.
+    pub(super) fn api(&self) -> Rc<Api> {
+        self.api.clone()
+    }
+
+    pub(super) fn running(&self) -> Vec<usize> {
+        self.cluster.running()
+    }
+
+    /// Limits every node, including those that start later, to this share of a core.
+    pub(super) fn limit_cpu(&mut self, share: f64) {
+        self.throttle.limit(share);
+    }
+
+    /// Starts nodes without waiting for them. A `binary` also applies to all later starts.
+    pub(super) fn start(&mut self, nodes: &[usize], binary: Option<&Path>) -> Result<()> {
+        if let Some(binary) = binary {
+            self.cluster.set_binary(binary)?;
+        }
+        for &node in nodes {
+            self.cluster.start(node)?;
+            self.throttle.add(self.cluster.pid(node)?);
+        }
+        Ok(())
+    }
+
+    /// Sends SIGKILL or SIGTERM to the nodes at once, and waits until they have exited.
+    pub(super) async fn stop(&mut self, nodes: &[usize], kill: bool) -> Result<()> {
+        let began = Instant::now();
+        let mut stopping = nodes.to_vec();
+        nodes.iter().try_for_each(|node| self.cluster.signal(*node, if kill { Signal::KILL } else { Signal::TERM }))?;
+        while let Some(first) = stopping.first() {
+            ensure!(began.elapsed() < self.patience, "gw-{first} did not exit in {:?}", self.patience);
+            sleep(PROCESS_POLL).await;
+            for node in std::mem::take(&mut stopping) {
+                let usage = self.usage(node)?;
+                if !usage.exited {
+                    stopping.push(node);
+                    continue;
+                }
+                self.past_cpu += usage.cpu;
+                self.api.remove(self.cluster.admin(node));
+                self.throttle.remove(self.cluster.pid(node)?);
+                let status = self.cluster.wait(node).await?;
+                if !kill && !status.success() {
+                    bail!("gw-{node} ended with {status} after SIGTERM\n{}", self.cluster.log_tail(node));
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// Deletes the data directory of a stopped node, if it has one.
+    pub(super) fn erase(&self, node: usize) -> Result<()> {
+        let dir = self.cluster.data_dir(node);
+        if dir.exists() {
+            std::fs::remove_dir_all(&dir).with_context(|| format!("cannot delete {}", dir.display()))?;
+        }
+        Ok(())
+    }
+
+    /// Waits until a started node is ready, and sends it requests from then on.
+    pub(super) async fn ready(&self, node: usize) -> Result<()> {
+        let (began, address) = (Instant::now(), self.cluster.admin(node));
+        while let Err(error) = api::get(address, "/readyz").await {
+            self.ensure_running()?;
+            ensure!(began.elapsed() < self.patience, "gw-{node} was not ready in {:?}: {error:#}", self.patience);
+            sleep(PROCESS_POLL).await;
+        }
+        self.api.add(address);
+        Ok(())
+    }
+
+    /// Waits until the nodes have reported without interruption that the cluster can lose one; returns when that period began.
+    pub(super) async fn safe(&self) -> Result<Moment> {
+        let (began, running) = (Instant::now(), self.running());
+        let mut since = None::<Moment>;
+        for &node in running.iter().cycle() {
+            self.ensure_running()?;
+            if let Err(risk) = self.check_safe(node).await {
+                ensure!(began.elapsed() < self.patience, "not safe after {:?}: gw-{node}: {risk:#}", self.patience);
+                since = None;
+            } else if let Some(since) = since.filter(|since| since.time.elapsed() >= SAFE_FOR) {
+                return Ok(since);
+            } else if since.is_none() {
+                since = Some(self.now()?);
+            }
+            sleep(REPORT_POLL).await;
+        }
+        bail!("no node runs")
+    }
+
+    /// Returns at once if a cluster that was safe still is, and otherwise waits until it is safe again.
+    pub(super) async fn still_safe(&self) -> Result<()> {
+        for node in self.running() {
+            if self.check_safe(node).await.is_err() {
+                return self.safe().await.map(drop);
+            }
+        }
+        Ok(())
+    }
+
+    async fn check_safe(&self, node: usize) -> Result<()> {
+        let report: Report = serde_json::from_str(&api::get(self.cluster.admin(node), "/api/cluster").await?)?;
+        ensure!(report.copies() >= 2, "it keeps {} copies of a message", report.copies());
+        match report.ill(self.running().len()) {
+            Some(risk) => bail!(risk),
+            None => Ok(()),
+        }
+    }
+
+    /// Runs `work`, but fails as soon as a node exits.
+    pub(super) async fn watching<T>(&self, work: impl Future<Output = Result<T>>) -> Result<T> {
+        let mut work = std::pin::pin!(work);
+        loop {
+            tokio::select! {
+                outcome = &mut work => return self.ensure_running().and(outcome),
+                () = sleep(REPORT_POLL) => self.ensure_running()?,
+            }
+        }
+    }
+
+    fn ensure_running(&self) -> Result<()> {
+        for node in self.running() {
+            ensure!(!self.usage(node)?.exited, "gw-{node} exited unexpectedly\n{}", self.cluster.log_tail(node));
+        }
+        Ok(())
+    }
+
+    pub(super) fn now(&self) -> Result<Moment> {
+        let cpu = self.running().into_iter().map(|node| Ok(self.usage(node)?.cpu)).sum::<Result<Duration>>()?;
+        Ok(Moment { time: Instant::now(), cpu: self.past_cpu + cpu })
+    }
+
+    pub(super) fn usage(&self, node: usize) -> Result<Usage> {
+        Usage::of(self.cluster.pid(node)?)
+    }
+
+    pub(super) fn disk(&self, node: usize) -> ByteSize {
+        ByteSize(usage::disk_bytes(&self.cluster.data_dir(node)))
+    }
+}
