@@ -12,6 +12,9 @@ use std::process::Command;
 /// What test runners take for "skipped"; handed on, so that nobody takes it for a pass or a failure.
 const EXIT_SKIPPED: i32 = 77;
 
+/// The released version, from which `upgrade` starts unless `--from` names a binary.
+const RELEASED: &str = "439ba1d";
+
 /// What to run.
 #[derive(Args)]
 pub(crate) struct Options {
@@ -24,7 +27,8 @@ pub(crate) struct Options {
     /// Where data, logs and records go [default: a folder of its own in the target folder].
     #[arg(long, value_name = "DIR")]
     dir: Option<PathBuf>,
-    /// `form`, `kill`, `stop`, `cut`, `loss`, `scale`, `roll` or `sessions`, and its options: see `chaos kill --help`.
+    /// `form`, `kill`, `stop`, `cut`, `loss`, `scale`, `roll`, `sessions`, `operations` or `upgrade`, and its options:
+    /// see `chaos kill --help`.
     #[arg(trailing_var_arg = true, allow_hyphen_values = true, required = true)]
     chaos: Vec<String>,
 }
@@ -32,7 +36,10 @@ pub(crate) struct Options {
 /// Builds and runs; true when every promise held.
 pub(crate) fn command(options: &Options) -> Result<bool> {
     install::npm()?;
-    if options.debug {
+    if options.binary.is_some() {
+        let profile = if options.debug { "dev" } else { "release" };
+        run::check(&mut run::cargo(&["build", "--profile", profile, "--locked", "--workspace", "--bin", "chaos"]))?;
+    } else if options.debug {
         steps::build()?;
     } else {
         run::check(&mut run::cargo(&["build", "--release", "--locked", "-p", "node", "-p", "chaos", "--bins"]))?;
@@ -42,6 +49,9 @@ pub(crate) fn command(options: &Options) -> Result<bool> {
     let dir = options.dir.clone().unwrap_or_else(|| run::target().join("chaos"));
     let mut chaos = run::command(built.join("chaos"));
     chaos.args(&options.chaos).arg("--binary").arg(binary.canonicalize()?).arg("--dir").arg(dir);
+    if needs_released(&options.chaos) {
+        chaos.arg("--from").arg(build_released(options.debug)?);
+    }
     let ended = chaos.env("STARLING_E2E", install::e2e()).status().context("cannot start chaos")?;
     if ended.code() == Some(EXIT_SKIPPED) {
         std::process::exit(EXIT_SKIPPED);
@@ -49,8 +59,29 @@ pub(crate) fn command(options: &Options) -> Result<bool> {
     Ok(ended.success())
 }
 
+/// Whether these arguments run an upgrade and name no binary to start from.
+fn needs_released(arguments: &[String]) -> bool {
+    let has = |option: &str| arguments.iter().any(|argument| argument.split('=').next() == Some(option));
+    arguments.first().is_some_and(|trial| trial == "upgrade") && !["--from", "--help", "-h"].into_iter().any(has)
+}
+
+/// Builds the released version from the git history in a directory of its own; returns its binary.
+fn build_released(debug: bool) -> Result<PathBuf> {
+    let folder = run::target().join(format!("released-{RELEASED}"));
+    let (archive, tree, target) = (folder.join("source.tar"), folder.join("tree"), folder.join("target"));
+    std::fs::create_dir_all(&tree).with_context(|| format!("cannot create {}", tree.display()))?;
+    run::check(run::command("git").args(["archive", RELEASED, "--output"]).arg(&archive))
+        .with_context(|| format!("cannot export commit {RELEASED}: fetch the full history, or pass --from FILE"))?;
+    // The files get the time of the commit, so cargo builds them only once.
+    run::check(run::command("tar").arg("-xf").arg(&archive).arg("-C").arg(&tree))?;
+    let (profile, output) = if debug { ("dev", "debug") } else { ("release", "release") };
+    let mut cargo = run::cargo(&["build", "--profile", profile, "--locked", "-p", "node", "--bin", "starling"]);
+    run::check(cargo.current_dir(&tree).env("CARGO_TARGET_DIR", &target))?;
+    Ok(target.join(output).join("starling"))
+}
+
 /// The short forms of `cargo xtask test`: nodes that find each other, one order for all, kills, more nodes and fewer, a rolling
-/// restart, sessions that outlive their node. Counted in rounds.
+/// restart, sessions that outlive their node, every kind of operation on stored history. Counted in rounds.
 pub(crate) fn short() -> Result<Count> {
     install::npm()?;
     steps::build()?;
@@ -61,9 +92,12 @@ pub(crate) fn short() -> Result<Count> {
     Ok(sum)
 }
 
+/// Every kind of step of `operations`, ordered so that the rolling restart has three nodes, not five, and is short.
+const EVERY_OPERATION: &str = "restart,crash,full-stop,new-disk,rolling-restart,full-stop-grow,scale-down,scale-up";
+
 /// Debug builds on a busy machine are slower than what is promised, which release builds show. Where nodes keep one copy of a
 /// message, a kill shows only that.
-const SHORT: [&[&str]; 5] = [
+const SHORT: [&[&str]; 6] = [
     &["form", "--three-max", "6000", "--five-max", "10000"],
     &["kill", "--rounds", "3", "--copies", "2", "--pause-max", "6000", "--rate", "150"],
     &["scale", "--pause-max", "6000", "--rate", "100"],
@@ -89,6 +123,7 @@ const SHORT: [&[&str]; 5] = [
         "2.5",
     ],
     &["sessions", "--rounds", "1", "--clients", "60", "--rooms", "10", "--official", "0", "--back-max", "6000"],
+    &["operations", "--history", "2MB", "--rooms", "20", "--patience", "60", "--kinds", EVERY_OPERATION],
 ];
 
 fn rounds(chaos: &mut Command, kind: &str) -> Result<Count> {
@@ -122,6 +157,15 @@ fn counted(output: &str) -> Result<Count> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn the_released_version_is_built_only_for_an_upgrade_without_from() {
+        let needs = |line: &str| needs_released(&line.split(' ').map(str::to_owned).collect::<Vec<_>>());
+        assert!(needs("upgrade --history 2MB"));
+        for line in ["upgrade --from old", "upgrade --from=old", "upgrade --help", "operations"] {
+            assert!(!needs(line), "{line}");
+        }
+    }
 
     #[test]
     fn rounds_that_are_not_clean_are_failures() {
