@@ -21,6 +21,7 @@ pub(crate) fn everything() -> Result<()> {
     let outcomes = [
         make(),
         npm(),
+        eslint().map(drop),
         openssl(),
         valgrind(),
         balancers(),
@@ -52,6 +53,13 @@ pub(crate) fn nextest() -> Result<()> {
 /// The npm packages of the end-to-end tests.
 pub(crate) fn npm() -> Result<()> {
     npm_of(&e2e())
+}
+
+/// ESLint and its rules; returns the folder that holds them.
+pub(crate) fn eslint() -> Result<PathBuf> {
+    let folder = run::root().join("xtask/lint");
+    npm_of(&folder)?;
+    Ok(folder)
 }
 
 /// The npm packages of a folder, exactly as its lock file says; again only when the lock file changed.

@@ -4,6 +4,8 @@
 //! brings its own prerequisites, so that any of them runs alone with `--only`; a test of processes with deadlines gets a second
 //! try and is told as flaky then, a step that judges a history (`chaos`) never: what was lost once is lost.
 
+mod lint;
+
 use crate::counts::{self, Count};
 use crate::run::Finished;
 use crate::{chaos, clock, docs, fuzz, install, instructions, kube, run, tidy};
@@ -18,10 +20,12 @@ struct Step {
     run: fn() -> Result<Count>,
 }
 
-const STEPS: [Step; 17] = [
+const STEPS: [Step; 19] = [
     Step { name: "install", shows: "what is missing is installed", run: installed },
     Step { name: "fmt", shows: "the sources are formatted", run: fmt },
     Step { name: "clippy", shows: "no lint warns", run: clippy },
+    Step { name: "eslint", shows: "JavaScript passes ESLint's recommended rules", run: lint::eslint },
+    Step { name: "ruff", shows: "Python passes Ruff's default rules", run: lint::ruff },
     Step { name: "fuzz-check", shows: "the fuzz targets compile, which no other step does", run: fuzz::compiles },
     Step { name: "tidy", shows: "the house rules hold", run: tidied },
     Step { name: "deny", shows: "licences, sources and bans of the dependency tree", run: deny },
@@ -47,7 +51,8 @@ const STEPS: [Step; 17] = [
 ];
 
 /// The suites that need a browser.
-const BROWSER: [&str; 4] = ["admin_ui.test.mjs", "browser.test.mjs", "demo.test.mjs", "report.test.mjs"];
+const BROWSER: [&str; 5] =
+    ["admin_ui.test.mjs", "browser.test.mjs", "demo.test.mjs", "endings_browser.test.mjs", "report.test.mjs"];
 
 /// Runs all steps, or those named; true when none failed.
 pub(crate) fn test(only: &[String], list: bool) -> Result<bool> {

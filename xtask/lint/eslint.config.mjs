@@ -1,0 +1,23 @@
+// ESLint's recommended rules for every JavaScript file that exempt.txt does not list. Paths are relative to the repository's
+// root, where `cargo xtask test --only eslint` runs.
+import { readFileSync } from 'node:fs';
+import js from '@eslint/js';
+import globals from 'globals';
+
+/** @type {string[]} */
+const exempt = readFileSync(new URL('exempt.txt', import.meta.url), 'utf8')
+  .split('\n')
+  .filter((line) => line !== '' && !line.startsWith('#'));
+
+/** Scripts that a browser loads. */
+const pages = ['node/assets/**', 'loadtest/assets/**'];
+/** Node.js tests that also pass functions to a browser. */
+const browserTests = ['xtask/e2e/**/*browser*.mjs'];
+
+/** @type {import('eslint').Linter.Config[]} */
+export default [
+  { ignores: ['**/target/', '**/dist/', '**/.venv/', ...exempt] },
+  js.configs.recommended,
+  { ignores: pages, languageOptions: { globals: globals.node } },
+  { files: [...pages, ...browserTests], languageOptions: { globals: globals.browser } },
+];

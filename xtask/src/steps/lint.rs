@@ -1,0 +1,26 @@
+//! The `eslint` and `ruff` steps of `cargo xtask test`.
+//!
+//! Invariants: every JavaScript and Python file is linted unless `xtask/lint/exempt.txt` lists it; a step passes if there is
+//! nothing to lint.
+
+use crate::{counts::Count, install, run};
+use anyhow::{Context, Result};
+
+/// ESLint's recommended rules. The configuration reads the list of exempt files itself.
+pub(super) fn eslint() -> Result<Count> {
+    let folder = install::eslint()?;
+    let mut eslint = run::command(folder.join("node_modules/.bin/eslint"));
+    eslint.arg("--config").arg(folder.join("eslint.config.mjs"));
+    run::check(eslint.args(["--max-warnings", "0", "--no-error-on-unmatched-pattern", "."]))?;
+    Ok(Count::ONE)
+}
+
+/// Ruff's default rules.
+pub(super) fn ruff() -> Result<Count> {
+    let list = run::root().join("xtask/lint/exempt.txt");
+    let list = std::fs::read_to_string(&list).with_context(|| format!("cannot read {}", list.display()))?;
+    let exempt: Vec<&str> = list.lines().filter(|line| line.ends_with(".py")).chain(["target"]).collect();
+    let mut ruff = run::command(install::python()?.with_file_name("ruff"));
+    run::check(ruff.args(["check", "--isolated", "--no-cache", "--extend-exclude", &exempt.join(","), "."]))?;
+    Ok(Count::ONE)
+}
