@@ -71,10 +71,11 @@ pub(super) struct Item {
 pub(super) struct History {
     /// The number of the room's messages that were acknowledged before the read began.
     pub(super) required: usize,
+    /// Oldest first.
     pub(super) items: Vec<Item>,
     /// The distinct epochs of the pages and their items.
     pub(super) epochs: Vec<String>,
-    /// A page reported that older messages are no longer retained.
+    /// A page reported that it does not continue from the previous one.
     pub(super) gap: bool,
 }
 

@@ -1,5 +1,7 @@
 //! Reads the whole history of every room, page by page, and checks it against the ledger.
 //!
+//! Pages are read newest first, because a forward read without a cursor returns only the newest page.
+//!
 //! Invariant: only a request that failed or was refused temporarily is sent again. A page that a node returned is final, so a
 //! silently short read shows as missing messages.
 
@@ -53,7 +55,7 @@ struct Arguments<'a>(usize, #[serde(borrow)] Cow<'a, str>);
 struct RoomRead {
     room: usize,
     history: History,
-    /// The epoch and offset after which the next page starts.
+    /// The epoch and offset before which the next page starts.
     cursor: Option<(String, u64)>,
     finished: bool,
 }
@@ -67,7 +69,7 @@ impl RoomRead {
     fn call(&self) -> String {
         let since = self.cursor.as_ref().map(|(epoch, offset)| format!(r#","epoch":"{epoch}","since":{offset}"#));
         let (room, since) = (self.room, since.unwrap_or_default());
-        format!(r#"{{"method":"history","params":{{"room":"r{room}","limit":1000{since}}}}}"#)
+        format!(r#"{{"method":"history","params":{{"room":"r{room}","limit":1000,"reverse":true{since}}}}}"#)
     }
 
     fn add_page(&mut self, epoch: &str, page: &Reply<'_>, workload: &Workload) {
@@ -80,8 +82,8 @@ impl RoomRead {
         }
         // A page that does not advance the cursor ends the read, which would otherwise never end.
         let since = self.cursor.as_ref().map(|(_, offset)| *offset);
-        let last = page.items.last().filter(|last| Some(last.offset) > since);
-        self.cursor = last.map(|last| (last.epoch.to_owned(), last.offset));
+        let last = page.items.last().filter(|last| since.is_none_or(|since| last.offset < since));
+        self.cursor = last.map(|last| (epoch.to_owned(), last.offset));
         self.finished = page.complete || last.is_none();
     }
 }
@@ -165,7 +167,8 @@ impl<'a> Reader<'a> {
                 result.refusals += 1;
             }
         }
-        for read in reads.extract_if(.., |read| read.finished) {
+        for mut read in reads.extract_if(.., |read| read.finished) {
+            read.history.items.reverse();
             result.messages += read.history.items.len();
             self.ledger.borrow().check(read.room, &read.history, &mut result.findings);
         }
@@ -203,12 +206,12 @@ mod tests {
     }
 
     #[test]
-    fn a_read_continues_after_its_last_item_and_after_a_temporary_refusal() {
+    fn a_read_continues_from_its_last_item_and_after_a_temporary_refusal() {
         let refusal = json!({"code": "overloaded", "message": "later"});
         let (findings, call) =
-            read(|all| vec![page(0, all.body(0, 0), false), refusal.clone(), page(1, all.body(0, 1), true)]).unwrap();
+            read(|all| vec![page(1, all.body(0, 1), false), refusal.clone(), page(0, all.body(0, 0), true)]).unwrap();
         assert_eq!(findings, "");
-        assert!(call.contains(r#""epoch":"a","since":1"#), "{call}");
+        assert!(call.contains(r#""epoch":"a","since":2"#), "{call}");
     }
 
     #[test]
@@ -225,7 +228,7 @@ mod tests {
 
     #[test]
     fn a_truncated_body_and_the_body_of_another_message_are_found() {
-        let pages = |all: &Workload| vec![page(0, &all.body(0, 0)[..199], false), page(1, all.body(0, 0), true)];
+        let pages = |all: &Workload| vec![page(1, all.body(0, 0), false), page(0, &all.body(0, 0)[..199], true)];
         assert!(read(pages).unwrap().0.starts_with("messages with a damaged body: 2"));
     }
 
