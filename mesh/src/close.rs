@@ -1,6 +1,7 @@
 //! How connections end, in codes and in words.
 //!
-//! Invariants: codes are never renumbered; a peer's words are shown, never acted on, and only its codes are.
+//! Invariants: codes are never renumbered; the code decides what a node does, and the peer's text is for the log, except for the
+//! generation in `greeting::superseded`.
 
 use quinn::{Connection, ConnectionError, VarInt};
 

@@ -10,7 +10,7 @@ use quinn::{Connection, Endpoint, Incoming, RecvStream, SendStream};
 use tokio::time::timeout;
 
 use crate::{
-    NodeId,
+    NodeId, RunError,
     close::{CloseCode, Failure, FailureKind, close},
     endpoint::priority,
     lane::fill,
@@ -191,9 +191,21 @@ fn meet_ourselves(speaker: &Speaker, peer: &Identity) -> Refusal {
 /// What a process is told that was replaced by a later one.
 pub(crate) fn superseded(later: &Identity, earlier: &Identity) -> String {
     format!(
-        "{} (node {}) was started again at {}, later than the process at {}; {ADVICE}",
-        later.name, later.node, later.addr, earlier.addr
+        "{} (node {}) was started again at {}, later than the process at {}; {ADVICE}{GENERATION_LABEL}{}",
+        later.name, later.node, later.addr, earlier.addr, later.generation
     )
+}
+
+/// Precedes the generation of the later process at the end of [`superseded`]. Peers parse it, so it never changes.
+const GENERATION_LABEL: &str = "; generation ";
+
+impl RunError {
+    /// For [`RunError::Superseded`]: the later generation that the cluster knows, if the peer named it. A process that has not served
+    /// yet may start again with a higher one.
+    pub fn later_generation(&self) -> Option<u64> {
+        let RunError::Superseded { reason, .. } = self else { return None };
+        reason.rsplit_once(GENERATION_LABEL)?.1.parse().ok()
+    }
 }
 
 /// What a process is told whose node runs already.

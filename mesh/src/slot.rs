@@ -31,10 +31,15 @@ use crate::{
 
 mod book;
 mod census;
+mod cold_start;
 mod copying;
 mod dedupe;
 mod digest;
+mod disk;
+mod dormant;
+mod drain;
 mod early;
+mod effects;
 mod follow;
 mod follower;
 mod fork;
@@ -45,7 +50,9 @@ mod keeping;
 mod limits;
 mod lives;
 mod log;
+mod moves;
 mod news;
+mod notices;
 mod pace;
 mod placing;
 mod presence;
@@ -53,10 +60,12 @@ mod publish;
 mod reading;
 mod resume;
 mod roles;
+mod saved;
 mod seat;
 mod seating;
 mod shards;
 mod starts;
+mod stores;
 mod terms;
 #[cfg(test)]
 mod tests;
@@ -66,14 +75,22 @@ mod unheard;
 mod volatile;
 
 use book::Book;
-pub use census::{COPIES, Census};
-use copying::Scanner;
+pub use census::{COPIES, Census, Handover};
+pub use cold_start::StoredSlot;
 #[cfg(fuzzing)]
 pub(crate) use copying::assert_one_page;
+use copying::{Requests, Scanner};
+use disk::Disk;
+use dormant::Dormant;
+pub use drain::HandoverWatch;
+pub use effects::Effect;
+use effects::Effects;
 use follower::Follower;
 pub use history::{Found, History, Scanned, Want};
 pub use limits::{Keep, Limits, Retention};
+use moves::Moves;
 pub use news::News;
+use notices::Progress;
 use pace::Pace;
 use presence::Presence;
 #[cfg(fuzzing)]
@@ -81,8 +98,10 @@ pub(crate) use presence::assert_one_form;
 pub use presence::{Change, Member, Roster};
 use reading::{Asker, Reading};
 pub use resume::Resume;
-use seat::{Hole, Seat};
+use saved::Saved;
+use seat::Seat;
 use shards::Shards;
+use stores::Stores;
 
 /// Which slots these are and whose.
 #[derive(Clone, Debug)]
@@ -241,7 +260,8 @@ pub enum Output {
         /// The encoded request.
         request: Bytes,
     },
-    /// Read all that the store holds of a slot, in the order of writing; answer with `handle_scanned`.
+    /// Read all that the store holds of a slot, page by page; answer with `handle_scanned`. After [`Slots::restore`] the frames
+    /// must come in order of their offsets, and the cursor must be the offset.
     Scan {
         /// Name of the question.
         scan: u64,
@@ -328,11 +348,17 @@ pub struct Slots {
     due_acks: BTreeSet<u16>,
     due_shown: BTreeSet<u16>,
     due_leases: BTreeSet<u16>,
-    /// Questions for pages of a copy, and to the store for all of a slot.
-    copying: HashMap<u64, (u16, Hole)>,
+    /// Backfill requests to peers, and scans of the own store.
+    requests: Requests,
     scans: HashMap<u64, Scanner>,
-    /// Slots of which this node's disk has something that perhaps nobody else has, and what is offered of them to their owners.
-    unasked: BTreeSet<u16>,
+    progress: Progress,
+    moves: Moves,
+    disk: Disk,
+    stores: Stores,
+    dormant: Dormant,
+    /// What the previous process saved at its graceful shutdown, until a later term outdates it.
+    saved: BTreeMap<u16, Saved>,
+    /// Slots with frames on this node's disk in which it is neither owner nor replica.
     offers: BTreeMap<u16, copying::Offer>,
     /// Slots of which this replica's disk may have what the owner lacks, and what is to be written when that is settled.
     pasts: BTreeMap<u16, Vec<Arc<Frame>>>,
@@ -364,12 +390,10 @@ pub struct Slots {
     pace: Pace,
     sweep_at: Option<Instant>,
     sweep_turn: u16,
-    /// Whether what is stamped here can be kept.
-    storage: Result<(), Refusal>,
     released_for_peers: u64,
     /// Volatile messages that had no way to a node.
     unreached: u64,
-    outputs: VecDeque<Output>,
+    outputs: Effects,
     /// News, where somebody wants to hear them.
     desk: Option<news::Desk>,
 }
@@ -381,7 +405,7 @@ impl Slots {
         let lineages = config.seed;
         Slots {
             presence: Presence::new(config.node, config.limits.ghost),
-            unasked: config.heads.iter().filter(|(_, head)| **head > 0).map(|(number, _)| *number).collect(),
+            disk: Disk::new(&config.heads),
             config,
             table: None,
             links: BTreeSet::new(),
@@ -402,7 +426,12 @@ impl Slots {
             due_acks: BTreeSet::new(),
             due_shown: BTreeSet::new(),
             due_leases: BTreeSet::new(),
-            copying: HashMap::new(),
+            requests: Requests::default(),
+            progress: Progress::default(),
+            moves: Moves::default(),
+            stores: Stores::default(),
+            dormant: Dormant::default(),
+            saved: BTreeMap::new(),
             scans: HashMap::new(),
             offers: BTreeMap::new(),
             pasts: BTreeMap::new(),
@@ -425,10 +454,9 @@ impl Slots {
             pace: Pace::default(),
             sweep_at: None,
             sweep_turn: 0,
-            storage: Ok(()),
             released_for_peers: 0,
             unreached: 0,
-            outputs: VecDeque::new(),
+            outputs: Effects::default(),
             desk: None,
         }
     }
@@ -437,15 +465,33 @@ impl Slots {
     /// publishes it, in these words; repeats still get their first answer and volatile messages pass. A disk that is full
     /// (`Refusal::StorageFull`) stops only slots of which no other node holds everything.
     pub fn set_storage(&mut self, takes: Result<(), Refusal>) {
-        self.storage = takes;
+        self.stores.set_admission(takes);
+    }
+
+    /// Reports the bytes that wait to become durable. The store must accept every append: backfill slows down as `queued`
+    /// grows, and at `limit` replicas stop acknowledging, which stops their owners.
+    pub fn set_store_queue(&mut self, queued: usize, limit: usize) {
+        self.stores.set_queue(queued, limit);
     }
 
     /// The next thing to do.
-    pub fn poll_output(&mut self) -> Option<Output> {
+    pub fn poll_effect(&mut self) -> Option<Effect> {
         if self.outputs.is_empty() {
             self.say_due();
         }
-        self.outputs.pop_front()
+        self.outputs.pop()
+    }
+
+    /// The next thing to do, for a driver that has not called [`Slots::restore`]: markers are dropped, and every write counts as
+    /// durable at once.
+    pub fn poll_output(&mut self) -> Option<Output> {
+        loop {
+            match self.poll_effect()? {
+                Effect::Output(output) => return Some(output),
+                Effect::Mark { .. } => {}
+                Effect::Confirm { slot, id } => self.handle_confirmed(slot, id, true),
+            }
+        }
     }
 
     /// Messages of other nodes that were stamped here since the last call; repeats are not counted.
@@ -473,7 +519,8 @@ impl Slots {
         self.slots.values().map(rooms).sum()
     }
 
-    /// What a clean stop writes down of each owned slot that was used; slots that were never opened keep theirs.
+    /// What a node without a mesh saves of each slot at a graceful shutdown; slots that were never opened keep their state. A
+    /// cluster node uses [`Slots::save`].
     pub fn to_resume(&self) -> BTreeMap<u16, Resume> {
         let mut resume = self.config.resume.clone();
         for (number, slot) in &self.slots {
@@ -488,16 +535,16 @@ impl Slots {
     /// Whether `poll_output` has something.
     pub fn has_output(&self) -> bool {
         let due = [&self.due_acks, &self.due_shown, &self.due_leases];
-        !self.outputs.is_empty() || due.into_iter().any(|due| !due.is_empty())
+        !self.outputs.is_empty() || due.into_iter().any(|due| !due.is_empty()) || self.stores.has_acks_to_release()
     }
 
-    /// Who orders the slot: as terms say, or else as the ring has it.
+    /// The node that orders the slot or is about to: by its term, else by what the disks hold, else by the ring.
     fn owner_of(&self, slot: u16) -> Option<NodeId> {
         let Some(table) = &self.table else { return Some(self.config.node) };
         let seats = self.seats.get(&slot).map(|seat| seat.term.triple);
         let holders = seats.into_iter().flat_map(|triple| [Some(triple.owner), triple.replica]).flatten();
         let holder = holders.into_iter().find(|life| !self.is_gone(*life));
-        holder.map(|life| life.node).or_else(|| table.owner(slot))
+        holder.map(|life| life.node).or_else(|| self.dormant.opener(slot)).or_else(|| table.owner(slot))
     }
 
     fn slot(&mut self, number: u16) -> &mut Slot {
@@ -517,13 +564,15 @@ impl Slots {
 
     /// A slot of a node that has no others.
     fn open(&mut self, number: u16) -> Book {
-        match self.config.resume.remove(&number) {
+        let book = match self.config.resume.remove(&number) {
             Some(resume) => Book::resume(resume, self.config.started_ms),
             None => {
                 let id = TermId { number: 1, lineage: self.mint_lineage() };
                 self.blank(number, id)
             }
-        }
+        };
+        self.disk.mark(number, book.term.lineage, None, &mut self.outputs);
+        book
     }
 
     /// A lineage no other process mints: a random start, stepped by an odd constant (a full-period sequence).

@@ -34,7 +34,7 @@ use crate::{
         triple::TermId,
     },
 };
-use room::BookRoom;
+pub(crate) use room::BookRoom;
 
 mod heir;
 mod interest;

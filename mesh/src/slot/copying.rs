@@ -1,199 +1,249 @@
-//! The background copy: what a new replica lacks of a slot, asked for page by page.
+//! Backfill: a replica fetches, page by page, the part of a slot's log that it lacks.
 //!
-//! First the rooms with what memory has of them, who published what lately and under which ids; then what is on disk. Frames
-//! that are stamped meanwhile come by the lane, so a page needs to be true only for the moment in which it was made, room by
-//! room.
+//! It first fetches the rooms with their recent frames and the recent publishes, then the frames on disk after its own prefix of
+//! the log. Newer frames arrive in the lane meanwhile, so a page has to be right only for the moment in which it was made.
 //!
-//! Invariants: the replica asks, at most [`RUNNING_MAX`] questions at a time and shard, so a change of many slots is paced;
-//! nothing of the owner's tail is in a page; a page that cannot be read is asked for again.
+//! Invariants: the replica requests pages only as fast as its store writes them (`stores`); a request that fails is repeated at
+//! the next tick; the replica reports that it is in sync only after its store has confirmed the last page.
 
 use std::time::Instant;
 
 use bytes::Bytes;
 
 use super::{
-    Output, Scanned, Slot, Slots,
+    Effect, Output, Scanned, Slots,
     book::Book,
-    seat::{Hole, Role, Seat, Source},
+    seat::{Copy, Durability, Hole, Role, Seat, Source},
 };
 use crate::{
     NodeId,
     wire::{request::Request, triple::TermId},
 };
-use page::{Page, RoomsPage, encode_disk};
+use page::{Page, PageRequest};
+use requests::Running;
+use source::REFUSED;
 
 mod offer;
-mod page;
+pub(super) mod page;
 mod past;
+mod requests;
+mod source;
 pub(super) use offer::Offer;
 #[cfg(fuzzing)]
 pub(crate) use page::assert_one_page;
-
-/// The key before all rooms.
-pub(super) const AGREED: Bytes = Bytes::from_static(b"");
-/// Questions of one shard under way.
-const RUNNING_MAX: usize = 8;
-/// The answer of who cannot lend.
-const REFUSED: [u8; 1] = [0];
-
-/// Who waits for a part of the store.
-#[derive(Clone, Copy, Debug)]
-pub(crate) enum Scanner {
-    /// A replica, by the driver's name for its request.
-    Peer(u64),
-    /// This node, which brings another lineage its frames.
-    Merge(u16),
-    /// This node, which begins a lineage and has to know what it has.
-    Recall(u16),
-}
+pub(super) use requests::Requests;
+pub(super) use source::Scanner;
 
 impl Slots {
-    /// Asks for the next pages that this shard's replicas lack.
+    /// The replica meets the owner of its term, who has committed up to `at`, a frame and the term that stamped it. The replica
+    /// keeps its book if that agrees with the owner's, and otherwise starts an empty one behind that frame.
+    pub(super) fn begin_copy(&mut self, number: u16, term: TermId, at: (u64, TermId), base: u64) {
+        let Some(copy) = self.seats.get_mut(&number).and_then(Seat::copy_mut) else { return };
+        (copy.met, copy.base) = (true, base.max(at.0));
+        // The book may go on behind that frame, but only in the owner's lineage.
+        let goes_on = |book: &Book| book.starts.of(book.n).is_some_and(|last| last.lineage == term.lineage);
+        let agrees =
+            |book: &Book| book.n >= at.0 && book.starts.of(at.0) == Some(at.1) && (book.n == at.0 || goes_on(book));
+        if let Some(book) = copy.book.as_mut().filter(|book| agrees(book)) {
+            let before = std::mem::replace(&mut book.term, term).lineage;
+            if !self.pasts.contains_key(&number) {
+                let complete = copy.hole == Hole::Closed && self.disk.complete_log(number) == Some(before);
+                let hole = (!complete).then(|| self.disk.prefix(number, before).unwrap_or(0));
+                self.disk.mark(number, term.lineage, hole, &mut self.outputs);
+            }
+            if copy.hole != Hole::Closed {
+                // The backfill continues, perhaps from another owner.
+                copy.restart();
+            }
+        } else {
+            (copy.book, copy.whole, copy.fence) = (Some(Book::new(term, at.0, at.1)), false, at.0);
+            copy.restart();
+            self.pasts.remove(&number);
+            if self.disk.prefix(number, term.lineage).is_none() && self.disk.holds(number) {
+                // The owner may lack some of these frames.
+                self.pasts.insert(number, Vec::new());
+            } else if at.0 == 0 {
+                // The slot is new: all its frames arrive in the lane.
+                copy.hole = Hole::Closed;
+                self.disk.mark(number, term.lineage, None, &mut self.outputs);
+            } else {
+                self.open_hole(number);
+            }
+        }
+        self.continue_copy(number);
+        self.ask_for_copies();
+    }
+
+    /// Marks a replica's disk as incomplete behind its prefix of the log. This must precede the append of newer frames.
+    fn open_hole(&mut self, number: u16) {
+        if let Some(Seat { term, role: Role::Copies(_), .. }) = self.seats.get(&number) {
+            let prefix = self.disk.prefix(number, term.id.lineage).unwrap_or(0);
+            self.disk.mark(number, term.id.lineage, Some(prefix), &mut self.outputs);
+        }
+    }
+
+    /// Takes the next step of a replica that is not in sync: queues a request for a page, or has the store confirm the copy.
+    pub(super) fn continue_copy(&mut self, number: u16) {
+        let Some(copy) = self.seats.get_mut(&number).and_then(Seat::copy_mut).filter(|copy| copy.met) else { return };
+        if let (Hole::Closed, false, Some(book)) = (&copy.hole, self.disk.is_complete(number), &copy.book) {
+            // The store lost frames that it had.
+            copy.fence = book.shown;
+            copy.restart();
+        }
+        copy.look();
+        if copy.hole.asks() {
+            self.requests.want(number);
+        } else if copy.hole == Hole::Closed && copy.durability == Durability::Unknown {
+            self.next_read += 1;
+            copy.durability = Durability::Requested(self.next_read);
+            self.outputs.push(Effect::Confirm { slot: number, id: self.next_read });
+        }
+    }
+
+    /// The store's reply to [`Effect::Confirm`].
+    pub fn handle_confirmed(&mut self, slot: u16, id: u64, durable: bool) {
+        let copy = self.seats.get_mut(&slot).and_then(Seat::copy_mut);
+        if let Some(copy) = copy.filter(|copy| copy.durability == Durability::Requested(id)) {
+            copy.durability = if durable { Durability::Confirmed } else { Durability::Unknown };
+            self.due_acks.extend(durable.then_some(slot));
+        }
+        // The store has just emptied its queue.
+        self.ask_for_copies();
+    }
+
+    /// The running store lost an unknown part of its content. Replicas here fetch their slots again, and owners hand theirs
+    /// over to a replica that is in sync.
+    pub fn handle_store_loss(&mut self) {
+        self.disk.lose(&mut self.outputs);
+        let copies = self.seats.iter().filter(|(_, seat)| matches!(seat.role, Role::Copies(_)));
+        for number in copies.map(|(number, _)| *number).collect::<Vec<_>>() {
+            self.requests.cancel(number);
+            if let Some(copy) = self.seats.get_mut(&number).and_then(Seat::copy_mut)
+                && matches!(copy.hole, Hole::Disk(_))
+            {
+                copy.restart();
+            }
+            self.continue_copy(number);
+            self.due_acks.insert(number);
+        }
+    }
+
+    /// Sends requests for the waiting slots, as many as the store has room for.
     pub(super) fn ask_for_copies(&mut self) {
-        let question = |(number, seat): (&u16, &Seat)| {
-            let Role::Copies(copy) = &seat.role else { return None };
-            let book = copy.book.as_ref().filter(|_| copy.met && copy.hole.asks())?;
-            let from = match copy.source {
-                Source::Owner => seat.term.triple.owner,
-                Source::Witness => seat.term.triple.witness?,
-                Source::Nobody => return None,
+        while let Some(slot) = self.requests.next(self.stores.backfill_window()) {
+            let Some((from, page)) = self.next_page(slot).filter(|(from, _)| self.links.contains(from)) else {
+                continue;
             };
-            let fence = (copy.fence, book.starts.of(copy.fence).unwrap_or_default());
-            Some((*number, from.node, copy.hole.clone(), fence))
+            let request = match page.hole {
+                Hole::Replicated => Request::Seats { slot }.encode(),
+                Hole::Starts | Hole::Rooms(_) | Hole::Compared(_) | Hole::Disk(_) => {
+                    Request::Copy { slot, after: &page.encode() }.encode()
+                }
+                Hole::Brought | Hole::Closed => continue,
+            };
+            self.next_read += 1;
+            self.requests
+                .start(self.next_read, Running { slot, hole: page.hole, by_offset: self.stores.is_current(from) });
+            self.outputs.push_back(Output::Fetch { read: self.next_read, from, request });
+        }
+    }
+
+    /// The page that the slot needs next, and the node that has it.
+    fn next_page(&self, number: u16) -> Option<(NodeId, PageRequest)> {
+        let seat = self.seats.get(&number)?;
+        let Role::Copies(copy) = &seat.role else {
+            let hole = self.offers.get(&number)?.hole.clone();
+            return Some((seat.term.triple.owner.node, PageRequest { hole, fence: (0, TermId::default()), since: 0 }));
         };
-        let offered = self.offers.iter().filter(|(_, offer)| offer.hole.asks()).filter_map(|(number, offer)| {
-            let owner = self.seats.get(number)?.term.triple.owner;
-            Some((*number, owner.node, offer.hole.clone(), (0, TermId::default())))
-        });
-        let wanting: Vec<(u16, NodeId, Hole, (u64, TermId))> = self
-            .seats
-            .iter()
-            .filter_map(question)
-            .chain(offered)
-            .filter(|(number, ..)| !self.copying.values().any(|(running, _)| running == number))
-            .take(RUNNING_MAX.saturating_sub(self.copying.len()))
-            .collect();
-        for (slot, from, hole, fence) in wanting {
-            if self.links.contains(&from) {
-                self.next_read += 1;
-                let (read, request) = (self.next_read, Request::Copy { slot, after: &hole.encode(fence) }.encode());
-                self.copying.insert(read, (slot, hole));
-                self.outputs.push_back(Output::Fetch { read, from, request });
-            }
-        }
+        let book = copy.book.as_ref().filter(|_| copy.met)?;
+        let fence = (copy.fence, book.starts.of(copy.fence).unwrap_or_default());
+        Some((
+            source_of(seat, copy)?,
+            PageRequest { hole: copy.hole.clone(), fence, since: self.backfill_since(number) },
+        ))
     }
 
-    /// Another node's replica asks for a page.
-    pub(super) fn handle_copy_request(&mut self, request: u64, slot: u16, after: &[u8]) {
-        let Some((hole, fence)) = Hole::decode(after) else { return self.refuse(request) };
-        let Some(book) = self.lendable(slot, fence) else { return self.refuse(request) };
-        match hole {
-            Hole::Rooms(after) => {
-                let body = RoomsPage::of(book, &after).encode();
-                self.outputs.push_back(Output::Respond { request, body });
-            }
-            Hole::Starts => {
-                let body = RoomsPage::starts_of(book).encode();
-                self.outputs.push_back(Output::Respond { request, body });
-            }
-            Hole::Disk(after) => self.scan(slot, after, Scanner::Peer(request)),
-            Hole::Compared(_) | Hole::Brought | Hole::Closed => self.refuse(request),
-        }
+    /// The offset after which a replica needs the frames of its source.
+    fn backfill_since(&self, number: u16) -> u64 {
+        let Some(seat @ Seat { role: Role::Copies(copy), .. }) = self.seats.get(&number) else { return 0 };
+        let by_offset = source_of(seat, copy).is_some_and(|source| self.stores.is_current(source));
+        self.disk.prefix(number, seat.term.id.lineage).filter(|_| by_offset).unwrap_or(0)
     }
 
-    /// What this node has of a slot, if that is all up to the fence: as its owner, or as who was the replica before. Nothing
-    /// up to there is held back: whoever asks knows that it was shown.
-    fn lendable(&mut self, slot: u16, (fence, stamped): (u64, TermId)) -> Option<&Book> {
-        if !matches!(self.slots.get(&slot), Some(Slot::Owner(_))) {
-            let agrees = |book: &&Book| book.n >= fence && book.starts.of(fence) == Some(stamped);
-            self.seats.get(&slot).and_then(Seat::kept).filter(agrees)?;
-            let now = self.now?;
-            self.note_shown(slot, fence, now, self.now_ms);
-        }
-        match self.slots.get(&slot) {
-            Some(Slot::Owner(book)) => Some(book),
-            Some(Slot::Follower(_)) | None => self.seats.get(&slot).and_then(Seat::kept),
-        }
-    }
-
-    /// Whoever lent the pages so far is silent: the copy begins anew with another's.
+    /// The source of the pages so far is silent: the backfill starts again with another.
     pub(super) fn turn_to(&mut self, number: u16, source: Source) {
         let Some(copy) = self.seats.get_mut(&number).and_then(Seat::copy_mut) else { return };
         if copy.source != source && copy.hole != Hole::Closed {
-            (copy.hole, copy.brings) = (Hole::Rooms(AGREED), None);
-            self.copying.retain(|_, (running, _)| *running != number);
+            copy.restart();
+            self.requests.cancel(number);
+            self.requests.want(number);
         }
         copy.source = source;
     }
 
-    fn refuse(&mut self, request: u64) {
-        self.outputs.push_back(Output::Respond { request, body: Bytes::from_static(&REFUSED) });
-    }
-
-    pub(super) fn scan(&mut self, slot: u16, after: u64, scanner: Scanner) {
-        self.next_read += 1;
-        self.scans.insert(self.next_read, scanner);
-        self.outputs.push_back(Output::Scan { scan: self.next_read, slot, after });
-    }
-
-    /// The store's answer to `Output::Scan`; `None` = it could not read.
-    pub fn handle_scanned(&mut self, scan: u64, scanned: Option<Scanned>, now: Instant, now_ms: u64) {
-        match (self.scans.remove(&scan), scanned) {
-            (Some(Scanner::Peer(request)), Some(scanned)) => {
-                let body = encode_disk(&scanned);
-                self.outputs.push_back(Output::Respond { request, body });
-            }
-            (Some(Scanner::Peer(request)), None) => self.refuse(request),
-            (Some(Scanner::Merge(number)), scanned) => self.handle_merge_scanned(number, scanned, now, now_ms),
-            (Some(Scanner::Recall(number)), scanned) => self.handle_recalled(number, scanned, now, now_ms),
-            (None, _) => {}
-        }
-    }
-
-    /// The lender's answer; `false` if the question was not one for a copy.
+    /// The reply to a request; `false` if that was no backfill request.
     pub(super) fn handle_copied(&mut self, read: u64, body: Option<&Bytes>, now: Instant, now_ms: u64) -> bool {
-        let Some((number, asked)) = self.copying.remove(&read) else { return false };
-        if self.offers.contains_key(&number) {
-            self.handle_offered(number, &asked, offer::page(body, number), now, now_ms);
-            return true;
-        }
-        if body.is_some_and(|body| body[..] == REFUSED)
+        let Some(request) = self.requests.finish(read) else { return false };
+        let number = request.slot;
+        let page = || Page::decode(body?.clone(), number).ok();
+        if request.hole == Hole::Replicated {
+            self.handle_replicated(number, body);
+        } else if self.offers.contains_key(&number) {
+            self.handle_offered(number, &request.hole, page(), now, now_ms);
+        } else if let Some(page) = page() {
+            self.handle_page(&request, page, now, now_ms);
+        } else if body.is_some_and(|body| body[..] == REFUSED)
             && let Some(copy) = self.seats.get_mut(&number).and_then(Seat::copy_mut)
             && copy.source == Source::Witness
         {
             copy.source = Source::Nobody;
         }
-        if let Some(page) = offer::page(body, number) {
-            let limits = self.config.limits.clone();
-            let Some(seat) = self.seats.get_mut(&number) else { return true };
-            // The hole may have been begun anew meanwhile.
-            let Some(copy) = seat.copy_mut().filter(|copy| copy.hole == asked) else { return true };
-            let Some(book) = &mut copy.book else { return true };
-            match (page, &copy.hole) {
-                (Page::Rooms(page), Hole::Rooms(_)) => {
-                    let more = page.more.clone();
-                    page.merge_into(book, copy.fence, &limits, now);
-                    copy.hole = if more.is_empty() { Hole::Disk(0) } else { Hole::Rooms(more) };
-                }
-                (Page::Disk(scanned), Hole::Compared(_)) => {
-                    copy.places.extend(scanned.frames.iter().map(|frame| (frame.lineage, frame.n)));
-                    copy.hole = if scanned.next == 0 { Hole::Brought } else { Hole::Compared(scanned.next) };
-                }
-                (Page::Disk(scanned), Hole::Disk(_)) => {
-                    copy.hole = if scanned.next == 0 { Hole::Closed } else { Hole::Disk(scanned.next) };
-                    for frame in scanned.frames.into_iter().filter(|frame| frame.n <= copy.fence) {
-                        let bytes = frame.encode();
-                        self.outputs.push_back(Output::Append { frame, bytes });
-                    }
-                }
-                // It answers another question.
-                (Page::Rooms(_), _) | (Page::Disk(_), _) => {}
-            }
-            copy.look();
-            self.due_acks.insert(number);
-            self.look_at_past(number, now, now_ms);
-            self.ask_for_copies();
-        }
+        self.ask_for_copies();
         true
+    }
+
+    fn handle_page(&mut self, request: &Running, page: Page, now: Instant, now_ms: u64) {
+        let (number, since) = (request.slot, self.backfill_since(request.slot));
+        let copy = self.seats.get_mut(&number).and_then(Seat::copy_mut);
+        // The backfill may have started again meanwhile.
+        let Some(copy) = copy.filter(|copy| copy.hole == request.hole) else { return };
+        let Some(book) = &mut copy.book else { return };
+        match (page, &copy.hole) {
+            (Page::Rooms(page), Hole::Rooms(_)) => {
+                let more = page.more.clone();
+                page.merge_into(book, copy.fence, &self.config.limits, now);
+                copy.hole = if more.is_empty() { Hole::Disk(since) } else { Hole::Rooms(more) };
+            }
+            (Page::Disk(scanned), Hole::Compared(_)) => {
+                copy.places.extend(scanned.frames.iter().map(|frame| (frame.lineage, frame.n)));
+                copy.hole = if scanned.next == 0 { Hole::Brought } else { Hole::Compared(scanned.next) };
+            }
+            (Page::Disk(Scanned { frames, next }), Hole::Disk(_)) => {
+                let (lineage, fence) = (book.term.lineage, copy.fence);
+                let is_last = next == 0 || (request.by_offset && next >= fence);
+                copy.hole = if is_last { Hole::Closed } else { Hole::Disk(next) };
+                for frame in frames.into_iter().filter(|frame| frame.n <= fence) {
+                    let bytes = frame.encode();
+                    self.disk.append(frame, bytes, &mut self.outputs);
+                }
+                if is_last || request.by_offset {
+                    self.disk.mark(number, lineage, (!is_last).then_some(next), &mut self.outputs);
+                }
+            }
+            // It is the reply to another kind of request.
+            (Page::Rooms(_) | Page::Disk(_), _) => return,
+        }
+        self.progress.advance();
+        self.look_at_past(number, now, now_ms);
+        self.continue_copy(number);
+    }
+}
+
+/// The node that a replica fetches its pages from.
+fn source_of(seat: &Seat, copy: &Copy) -> Option<NodeId> {
+    match copy.source {
+        Source::Owner => Some(seat.term.triple.owner.node),
+        Source::Witness => seat.term.triple.witness.map(|witness| witness.node),
+        Source::Nobody => None,
     }
 }

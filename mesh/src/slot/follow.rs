@@ -17,7 +17,10 @@ use super::{
 use crate::{
     NodeId,
     room::RoomKey,
-    wire::message::{Control, DecodeError, Frame, LaneMessage},
+    wire::{
+        message::{Control, DecodeError, Frame, LaneMessage},
+        notice::Notice,
+    },
 };
 
 impl Slots {
@@ -26,6 +29,9 @@ impl Slots {
         // The lane's buffer holds many frames; a copy keeps one quiet room from pinning all of it.
         let bytes = Bytes::copy_from_slice(bytes);
         self.note_heard(from, now);
+        if Notice::is(&bytes) {
+            return Notice::decode(&bytes).map(|notice| self.handle_notice(from, notice));
+        }
         match LaneMessage::decode(&bytes)? {
             LaneMessage::Frame(frame) if frame.slot != frame.room.slot() => Err(DecodeError::MalformedName),
             LaneMessage::Frame(frame) if frame.term == 0 => {

@@ -29,7 +29,7 @@ impl Held {
     /// Keeps `frame`; `false` if there is no room for it.
     pub(crate) fn push(&mut self, frame: Arc<Frame>) -> bool {
         let bytes = self.bytes + frame.payload.len();
-        let fits = self.frames.len() < HELD_MAX && bytes <= HELD_BYTES_MAX;
+        let fits = self.frames.len() < HELD_MAX && (bytes <= HELD_BYTES_MAX || self.frames.is_empty());
         if fits {
             self.bytes = bytes;
             self.frames.push(frame);

@@ -17,6 +17,7 @@ use super::{
     heal::brought,
     lives::HEARD,
     seat::{Copy, Hole, Lead, Role, Seat},
+    starts::Starts,
 };
 use crate::{
     NodeId,
@@ -35,7 +36,8 @@ impl Slots {
             self.note_left(number, seat.term.id);
         }
         let foreign = self.foreign.get(&number).map(|term| term.id.number);
-        let above = before.as_ref().map(|seat| seat.term.id.number).max(foreign).unwrap_or(0);
+        let saved = self.dormant.last_term(number).map(|term| term.id.number);
+        let above = before.as_ref().map(|seat| seat.term.id.number).max(foreign).max(saved).unwrap_or(0);
         let id = TermId { number: above + 1, lineage: self.mint_lineage() };
         // Where others are in another lineage, this one has to give way or be joined, and asks nobody for copies meanwhile.
         let alone = Triple { owner: self.me(), replica: None, witness: None };
@@ -56,6 +58,9 @@ impl Slots {
             Some(Role::Watches(kept)) => (Lead::default(), kept),
             None => (Lead::default(), None),
         };
+        let book = book.or(self.take_saved_book(number, now, now_ms));
+        self.dormant.remove(number);
+        self.requests.cancel(number);
         let mut reads = lead.recalls;
         self.seats.insert(number, Seat::new(term, Role::Leads(Lead { recalls: true, unasked, ..lead })));
         let heard = |node: NodeId| self.heard.get(&node).is_some_and(|at| *at + HEARD > now);
@@ -74,7 +79,7 @@ impl Slots {
                 if book.is_none() {
                     self.find_shown(number);
                 }
-                reads = self.config.heads.get(&number).is_some_and(|head| *head > 0);
+                reads = self.disk.holds(number);
                 let book = book.unwrap_or_else(|| self.blank(number, id));
                 self.take_over(number, book, Some(id), now, now_ms);
                 if reads {
@@ -82,6 +87,7 @@ impl Slots {
                 }
             }
         }
+        self.disk.mark(number, id.lineage, None, &mut self.outputs);
         self.begin(number, now_ms);
         if !reads {
             self.end_recall(number, now, now_ms);
@@ -90,17 +96,25 @@ impl Slots {
 
     /// A book of nothing that goes on behind all that the store ever held.
     pub(super) fn blank(&self, number: u16, id: TermId) -> Book {
-        let head = self.config.heads.get(&number).copied().unwrap_or(0);
-        Book::new(id, head, TermId::default())
+        let last = self.disk.last(number);
+        let head = self.config.heads.get(&number).copied().unwrap_or(0).max(last);
+        let mut book = Book::new(id, head, TermId::default());
+        if let Some(lineage) = self.disk.complete_log(number).filter(|_| last > 0) {
+            book.starts = Starts::stored(lineage, last, head);
+        }
+        book
     }
 
-    /// The store holds frames of the slot up to there.
+    /// Offsets up to `n` were used in the slot: a new lineage here counts on from there.
     pub(super) fn note_head(&mut self, number: u16, n: u64) {
         let head = self.config.heads.entry(number).or_default();
         *head = n.max(*head);
-        if n > 0 {
-            self.unasked.insert(number);
-        }
+    }
+
+    /// Removes the slot from the store.
+    pub(super) fn forget(&mut self, number: u16) {
+        self.note_head(number, self.disk.last(number));
+        self.disk.forget(number, &mut self.outputs);
     }
 
     /// A copy that has all up to its end goes on as it is; of another one there are frames.

@@ -14,7 +14,7 @@ use std::{
 };
 
 use super::{
-    Output, Scanned, Slot, Slots,
+    Scanned, Slot, Slots,
     book::MERGED,
     copying::Scanner,
     lives::HEARD,
@@ -32,6 +32,8 @@ use crate::{
 const SETTLED_MS: u64 = 540_000;
 /// Frames that are on their way at a time.
 const WINDOW: usize = 256;
+/// Payload bytes that are on their way at a time; one frame of any size may be.
+const WINDOW_BYTES: usize = 512 * 1024;
 /// Frames of one merge have names of their own up to two to this.
 const MERGE_BITS: u32 = 32;
 
@@ -199,17 +201,22 @@ impl Slots {
 
     /// Goes on with what is being brought over.
     pub(super) fn merge(&mut self, number: u16, now: Instant, now_ms: u64) {
+        let Some(into) = self.merging(number).map(|merge| merge.into) else { return };
+        let has_room = self.pace.has_room(into.triple.owner.node, number);
         let Some(merge) = self.merging(number) else { return };
-        let into = merge.into;
         let mut batch = Vec::new();
-        while merge.sent.len() < WINDOW
+        let mut bytes: usize = merge.sent.values().map(|frame| frame.payload.len()).sum();
+        while has_room
+            && merge.sent.len() < WINDOW
+            && bytes < WINDOW_BYTES
             && let Some(frame) = merge.waiting.pop_front()
         {
+            bytes += frame.payload.len();
             let before = merge.sent.last_key_value().map_or(0, |(oseq, _)| *oseq);
             batch.push(Frame { prev: before, ..frame.clone() }.encode());
             merge.sent.insert(frame.origin.oseq, frame);
         }
-        let read_on = merge.after.filter(|_| !merge.reading && merge.waiting.len() < WINDOW);
+        let read_on = merge.after.filter(|_| !merge.reading && merge.waiting.is_empty());
         merge.reading |= read_on.is_some();
         let done = merge.after.is_none() && merge.waiting.is_empty() && merge.sent.is_empty();
         for frame in batch {
@@ -222,7 +229,7 @@ impl Slots {
             self.write_anew(number);
         } else if done {
             // All of it is there now, under other names.
-            self.outputs.push_back(Output::Forget { slot: number });
+            self.forget(number);
             self.enter(number, into, now, now_ms);
         }
     }
@@ -247,11 +254,12 @@ impl Slots {
         if self.is_gone(into.triple.owner) {
             return self.stop_merging(number, now, now_ms);
         }
+        let has_room = self.pace.has_room(into.triple.owner.node, number);
         let Some(merge) = self.merging(number) else { return };
         let progress = merge.sent.len() + merge.waiting.len();
         let stands = std::mem::replace(&mut merge.looked, progress) == progress;
         let mut again = Vec::new();
-        if stands {
+        if stands && has_room {
             let mut before = 0;
             for (oseq, frame) in &merge.sent {
                 again.push(Frame { prev: before, ..frame.clone() }.encode());
@@ -275,8 +283,7 @@ impl Slots {
         };
         let Some(merge) = self.merging(number) else { return };
         merge.reading = false;
-        // Where somebody waits for this node's copy, a disk that cannot be read has nothing.
-        let scanned = scanned.or_else(|| (parted == u64::MAX).then(Scanned::default));
+        // A scan that failed is repeated at the next tick: the disk is forgotten afterwards, and may hold the last copy.
         if let Some(Scanned { frames, next }) = scanned {
             merge.after = Some(next).filter(|next| *next != 0);
             let last = if next == 0 { inherited } else { Vec::new() };
@@ -310,6 +317,7 @@ impl Slots {
         let Some(merge) = self.merging(number).filter(|merge| merge.into.triple.owner.node == from) else { return };
         if refused.is_none() {
             merge.sent.remove(&oseq);
+            self.progress.advance();
             self.merge(number, now, now_ms);
         }
     }

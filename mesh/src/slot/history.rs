@@ -129,7 +129,7 @@ pub struct History {
     pub frames: Vec<Arc<Frame>>,
     /// For `Want::Since` and `Want::Missed`: whether nothing in between is missing.
     pub recovered: Option<bool>,
-    /// Nothing further in the reading direction.
+    /// No requested frame was left out for its size, and for a page there is nothing further in the reading direction.
     pub complete: bool,
     /// `since` precedes what is retained.
     pub gap: bool,
@@ -149,7 +149,7 @@ pub struct Found {
 /// A part of all that the store holds of a slot.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Scanned {
-    /// In the order of writing, each with its encoding.
+    /// The frames of each room in order.
     pub frames: Vec<Arc<Frame>>,
     /// Where the next part begins; 0 = this was the last.
     pub next: u64,
@@ -181,12 +181,14 @@ pub(crate) fn assemble(want: Want, range: Range, facts: RoomFacts, found: Found)
     let end = if found.more && !range.newest { 0 } else { facts.last };
     let contiguous = is_contiguous(range.after, &found.frames, end);
     let past = found.frames.iter().any(|frame| frame.is_past());
+    // One reply is limited in bytes, so it can hold fewer frames than were requested and retained.
+    let is_cut = found.more && found.frames.len() < range.count as usize;
     let mut history = History {
         lineage: facts.lineage,
         head: facts.head,
         frames: found.frames,
         recovered: None,
-        complete: true,
+        complete: !is_cut,
         gap: false,
         members: None,
     };
@@ -197,8 +199,8 @@ pub(crate) fn assemble(want: Want, range: Range, facts: RoomFacts, found: Found)
             history.recovered = Some(known && contiguous && !past);
         }
         Want::Page { since, reverse, .. } => {
-            // Reading forward from nowhere ends at the head.
-            history.complete = !found.more || (since.is_none() && !reverse);
+            // Reading forward without a position returns the newest frames, so nothing follows them.
+            history.complete = !found.more || (since.is_none() && !reverse && !is_cut);
             history.gap = since.is_some() && (!known || (!reverse && !contiguous));
             if reverse {
                 history.frames.reverse();

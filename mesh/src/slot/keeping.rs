@@ -10,15 +10,15 @@ use bytes::Bytes;
 
 use super::{
     Answer, Output, Slot, Slots, Stamp,
-    book::{Book, Waiter},
-    copying::AGREED,
-    seat::{Hole, Role, Seat, Source},
+    book::Waiter,
+    lane_of,
+    seat::{Role, Seat, Source},
 };
 use crate::{
     NodeId,
     wire::{
         message::{Control, Frame},
-        triple::{Life, Say, Term, TermId, encode_keep, plain},
+        triple::{Life, Say, Term, TermId, Triple, encode_keep, plain},
     },
 };
 
@@ -40,37 +40,9 @@ impl Slots {
         if seat.let_take_over(me) {
             return false;
         }
-        let mut first = false;
-        if let Role::Copies(copy) = &mut seat.role
-            && !copy.met
-        {
-            (first, copy.met, copy.base) = (true, true, base.max(at.0));
-            // Behind that frame it may go on, but only as its owner does.
-            let goes_on = |book: &Book| book.starts.of(book.n).is_some_and(|last| last.lineage == term.id.lineage);
-            let agrees =
-                |book: &Book| book.n >= at.0 && book.starts.of(at.0) == Some(at.1) && (book.n == at.0 || goes_on(book));
-            if copy.book.as_ref().is_some_and(agrees) {
-                // A copy that was being made goes on, perhaps from another owner's pages.
-                if copy.hole != Hole::Closed {
-                    (copy.hole, copy.brings) = (Hole::Rooms(AGREED), None);
-                }
-            } else {
-                let has_past = self.unasked.contains(&number);
-                // Of a slot that begins everything is still to come, and comes by the lane.
-                let hole = if at.0 == 0 && !has_past { Hole::Closed } else { Hole::Rooms(AGREED) };
-                copy.book = Some(Book::new(term.id, at.0, at.1));
-                (copy.hole, copy.whole, copy.fence) = (hole, false, at.0);
-                if has_past {
-                    // Who knows whether the owner has that.
-                    self.pasts.insert(number, Vec::new());
-                } else {
-                    self.outputs.push_back(Output::Forget { slot: number });
-                }
-            }
-            if let Some(book) = &mut copy.book {
-                book.term = term.id;
-            }
-            copy.look();
+        let first = matches!(&seat.role, Role::Copies(copy) if !copy.met);
+        if first {
+            self.begin_copy(number, term.id, at, base);
         }
         if term.triple.has(me) {
             self.due_acks.insert(number);
@@ -106,6 +78,7 @@ impl Slots {
         from: Life,
         id: TermId,
         (n, whole): (Option<u64>, bool),
+        now: Instant,
         now_ms: u64,
     ) {
         let Some(seat) = self.seats.get_mut(&number) else { return };
@@ -127,18 +100,23 @@ impl Slots {
         }
         if let (true, Some(n)) = (term.triple.replica == Some(from), n) {
             lead.acked = lead.acked.max(Some(n.min(book.n)));
-            lead.copied |= whole;
+            let caught_up = !std::mem::replace(&mut lead.copied, whole) && whole;
             if !lacks_quorum {
                 lead.unasked = None;
             }
             self.release_tail(number, now_ms);
             self.send_kept(number);
+            if caught_up {
+                self.continue_moves(number, now, now_ms);
+            }
         }
     }
 
     /// The owner has shown frames.
     pub(super) fn handle_shown(&mut self, number: u16, from: Life, id: TermId, n: u64, now: Instant, now_ms: u64) {
-        let said = |seat: &&Seat| seat.term.id == id && seat.term.triple.owner == from;
+        // Until a replica has met this owner, the uncommitted frames of its book may differ from the owner's.
+        let is_unmet = |seat: &Seat| matches!(&seat.role, Role::Copies(copy) if !copy.met);
+        let said = |seat: &&Seat| seat.term.id == id && seat.term.triple.owner == from && !is_unmet(seat);
         if self.seats.get(&number).filter(said).is_some() {
             self.note_shown(number, n, now, now_ms);
         }
@@ -156,7 +134,19 @@ impl Slots {
                     continue;
                 }
                 let bytes = plain(&tailed.keep);
-                self.outputs.push_back(Output::Append { frame: tailed.frame, bytes });
+                self.disk.append(tailed.frame, bytes, &mut self.outputs);
+            }
+        }
+    }
+
+    /// The lane to `node` dropped a frame: owners resend at the next tick, and replicas acknowledge again.
+    pub(super) fn replicate_again(&mut self, node: NodeId, lane: u8) {
+        for (_, seat) in self.seats.iter_mut().filter(|(number, _)| lane_of(**number) == lane) {
+            let Triple { owner, replica, .. } = seat.term.triple;
+            match &mut seat.role {
+                Role::Leads(lead) if replica.is_some_and(|replica| replica.node == node) => lead.frames_lost = true,
+                Role::Copies(copy) if owner.node == node => copy.ack_lost = true,
+                Role::Leads(_) | Role::Copies(_) | Role::Watches(_) => {}
             }
         }
     }
@@ -180,16 +170,17 @@ impl Slots {
         let Some(Slot::Owner(book)) = self.slots.get_mut(&number) else { return };
         let acked = lead.acked.unwrap_or(0);
         let Some(window_end) = book.tail.front().map(|first| first.start + WINDOW_BYTES) else { return };
-        let mut frames = Vec::new();
         for tailed in book.behind(acked.max(lead.sent)).take_while(|tailed| tailed.start < window_end) {
+            if !self.pace.has_room(replica.node, number) {
+                return self.pace.wait(number);
+            }
             if tailed.said_in != term.id {
                 (tailed.keep, tailed.said_in) = (encode_keep(term.id, &tailed.frame), term.id);
             }
             lead.sent = tailed.frame.n;
-            frames.push(tailed.keep.clone());
-        }
-        for frame in frames {
-            self.send(replica.node, number, frame);
+            let (to, lane, frame) = (replica.node, lane_of(number), tailed.keep.clone());
+            self.pace.note(to, lane, frame.len());
+            self.outputs.push_back(Output::Send { to, lane, frame });
         }
     }
 
@@ -241,7 +232,7 @@ impl Slots {
             self.send(node, number, bytes.clone());
         }
         if self.config.limits.kept(&frame.room).size > 0 {
-            self.outputs.push_back(Output::Append { frame: frame.clone(), bytes: bytes.clone() });
+            self.disk.append(frame.clone(), bytes.clone(), &mut self.outputs);
         }
         if frame.n > delivered {
             self.deliver(shards, frame);
@@ -250,15 +241,19 @@ impl Slots {
 
     /// Says what a turn has brought: acks to owners, to replicas what was shown, and to lessees who wants their rooms.
     pub(super) fn say_due(&mut self) {
-        let (acks, shown) = (std::mem::take(&mut self.due_acks), std::mem::take(&mut self.due_shown));
+        let (mut acks, shown) = (std::mem::take(&mut self.due_acks), std::mem::take(&mut self.due_shown));
+        if self.stores.has_acks_to_release() {
+            acks.append(&mut self.stores.release_acks());
+        }
         for number in acks {
             let Some(seat) = self.seats.get_mut(&number) else { continue };
             let term = seat.term;
             let (n, whole, tell) = match &mut seat.role {
+                Role::Copies(_) if self.stores.withholds(number) => continue,
                 Role::Copies(copy) => {
                     let n = copy.book.as_ref().filter(|_| copy.met).map(|book| book.n);
-                    let tell = copy.met && copy.whole && copy.source == Source::Owner;
-                    (n, copy.whole, tell && !std::mem::replace(&mut copy.told, tell))
+                    let tell = copy.met && copy.is_in_sync() && copy.source == Source::Owner;
+                    (n, copy.is_in_sync(), tell && !std::mem::replace(&mut copy.told, tell))
                 }
                 Role::Leads(_) | Role::Watches(_) => (None, false, false),
             };

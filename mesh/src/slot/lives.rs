@@ -4,6 +4,7 @@
 //! timers, and not at all right after they were late themselves (`mesh.md` 3 (a): a sick observer doubts itself first).
 
 use std::{
+    cmp::Reverse,
     collections::BTreeSet,
     time::{Duration, Instant},
 };
@@ -76,15 +77,35 @@ impl Slots {
         lives.collect()
     }
 
-    /// The seats of a slot that this node begins.
+    /// The seats of a slot that this node opens. The replica is a node with a working store, preferably the one that already
+    /// holds the most of the slot.
     pub(super) fn seats_for(&self, number: u16, now: Instant) -> Triple {
-        let mut others = self.candidates(number, now).into_iter();
-        Triple { owner: self.me(), replica: others.next(), witness: others.next() }
+        let mut others = self.candidates(number, now);
+        others.sort_by_key(|life| {
+            (self.stores.peer_has_failed(life.node), Reverse(self.dormant.last_on(number, life.node)))
+        });
+        Triple { owner: self.me(), replica: others.first().copied(), witness: others.get(1).copied() }
+    }
+
+    /// Whether this node is draining and no other member is reachable, as when the whole cluster shuts down. Then no slot changes
+    /// its term, so that each owner and its replica save the same one.
+    pub(super) fn is_stopping(&self, now: Instant) -> bool {
+        let is_heard = |node: &NodeId| self.heard.get(node).is_some_and(|at| *at + HEARD > now);
+        self.is_draining() && !self.members.keys().any(is_heard)
+    }
+
+    pub(super) fn is_draining(&self) -> bool {
+        !self.members.contains_key(&self.config.node)
     }
 
     /// Something came from that node.
     pub(super) fn note_heard(&mut self, node: NodeId, now: Instant) {
         self.heard.insert(node, now);
+    }
+
+    /// Bytes from `node` have arrived. Its heartbeats may be queued behind a large frame, so this counts as one.
+    pub fn handle_traffic(&mut self, node: NodeId, now: Instant) {
+        self.note_heard(node, now);
     }
 
     /// The timers came. If they are late, the silence of others says nothing.
@@ -112,10 +133,19 @@ impl Slots {
         for (number, say) in mine {
             self.say_to(number, node, say);
         }
+        // The witness may have missed that it can drop its copy.
+        let witnessed = self.seats.iter_mut().filter(|(number, seat)| {
+            meant(**number) && seat.term.triple.witness.is_some_and(|witness| witness.node == node)
+        });
+        witnessed.filter_map(|(_, seat)| seat.copy_mut()).for_each(|copy| copy.told = false);
+        self.advertise(node, meant);
     }
 
     /// A peer that is linked anew hears of all, and when that is all.
     pub(super) fn tell_terms(&mut self, node: NodeId) {
+        for lane in 0..LANES {
+            self.send_store_state(node, u16::from(lane));
+        }
         self.say_terms(node, |_| true);
         let (shard, of) = (self.config.shard, self.config.shards);
         for lane in 0..LANES {
@@ -131,7 +161,7 @@ impl Slots {
         self.look_settled(now);
     }
 
-    fn has_told(&self, node: NodeId) -> bool {
+    pub(super) fn has_told(&self, node: NodeId) -> bool {
         let complete = |(told, of): &(BTreeSet<(u8, u8)>, u8)| told.len() >= usize::from(*of) * usize::from(LANES);
         self.told.get(&node).is_some_and(complete)
     }

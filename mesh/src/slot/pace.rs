@@ -19,7 +19,7 @@ use crate::{LANE_SOFT_BYTES, LANE_SPARE_BYTES, NodeId};
 const HOT_BYTES: usize = 64 * 1024;
 /// A lane that holds this much is long: it takes nothing of a hot slot, and still has space to spare for what is volatile.
 const LONG_BYTES: usize = LANE_SPARE_BYTES / 2;
-/// And from here on nothing of any slot. The other half is for what never waits: frames for a replica, answers, presence.
+/// And from here on nothing of any slot. The other half is for the last frame taken and for what never waits: answers, presence.
 const MOST_BYTES: usize = LANE_SOFT_BYTES / 2;
 /// How long a lane may be long without a break.
 const PATIENCE: Duration = Duration::from_secs(1);
@@ -61,6 +61,11 @@ impl Pace {
             Some(backlog) => most.saturating_sub(backlog.bytes),
             None => most,
         }
+    }
+
+    /// Whether the lane to `node` takes a frame that must not be dropped, however long the lane has been full.
+    pub(super) fn has_room(&self, node: NodeId, slot: u16) -> bool {
+        self.lanes.get(&(node, lane_of(slot))).is_none_or(|backlog| backlog.bytes < MOST_BYTES)
     }
 
     /// Something of the slot found no space.

@@ -202,8 +202,7 @@ impl Slots {
         if self.seats.get(&number).is_some_and(Seat::lacks_quorum) {
             return Err(Refusal::NoQuorum);
         }
-        let copied = self.seats.get(&number).and_then(|seat| seat.lead()).is_some_and(|lead| lead.copied);
-        if copied && self.storage == Err(Refusal::StorageFull) { Ok(()) } else { self.storage }
+        self.stores.admits(|| self.has_replica_in_sync(number))
     }
 
     /// Publishes what came while the slot was being handed over and was not.

@@ -188,6 +188,10 @@ impl Slots {
     pub fn handle_read(&mut self, read: u64, found: Option<Found>, now_ms: u64) {
         let Some(mut reading) = self.readings.remove(&read) else { return };
         let (Some(mut found), Some(facts)) = (found, reading.facts) else { return self.fail(&reading) };
+        if !self.disk.is_complete(reading.room.slot()) && self.has_replica_in_sync(reading.room.slot()) {
+            // The store lost data and the slot is about to move to its replica, where a retry gets the whole answer.
+            return self.fail(&reading);
+        }
         let last = found.frames.last().map(|frame| frame.n);
         let kept_ms = self.config.limits.kept(&reading.room).oldest_ms(now_ms);
         reading.range.oldest_ms = reading.range.oldest_ms.max(kept_ms);

@@ -40,7 +40,8 @@ impl Resume {
 
     /// Reads `encode`'s bytes; `None` if they are not that, and then the slot starts a new lineage.
     pub fn decode(mut bytes: Bytes) -> Option<Resume> {
-        let lineage = bytes.try_get_u64().ok()?;
+        // No lineage is zero: that is how the saved state of a cluster node begins.
+        let lineage = bytes.try_get_u64().ok().filter(|lineage| *lineage != 0)?;
         let n = bytes.try_get_u64().ok()?;
         let watermark = bytes.try_get_u64().ok()?;
         let mut rooms = BTreeMap::new();

@@ -57,6 +57,8 @@ impl Slots {
         self.links.remove(&node);
         self.generations.remove(&node);
         self.told.remove(&node);
+        self.stores.forget_peer(node);
+        self.dormant.forget_node(node);
         self.resync.retain(|(have, _)| *have != node);
         for (number, slot) in &mut self.slots {
             match slot {
@@ -98,6 +100,7 @@ impl Slots {
         for number in waiting {
             self.say_again(node, number, now);
         }
+        self.replicate_again(node, lane);
         self.lose_presence_words(node, lane, now);
         self.resync.insert((node, lane));
         self.sweep_soon(now);

@@ -26,7 +26,10 @@ const APART: Duration = Duration::from_secs(3);
 /// A slot is handed over between two frames. One that has no such moment at so many looks stops stamping until it has.
 const BUSY_LOOKS: u32 = 10;
 
-/// See the module.
+/// Ticks between two resends to a replica that acknowledges nothing. One that applies backpressure must not be flooded.
+const RESEND_TICKS: u32 = 10;
+
+/// This node's term, vote and role in one slot.
 #[derive(Debug)]
 pub(crate) struct Seat {
     pub(crate) term: Term,
@@ -51,7 +54,7 @@ pub(crate) enum Role {
 pub(crate) struct Lead {
     /// What the replica acked in this term; `None` before it has met this owner.
     pub(crate) acked: Option<u64>,
-    /// The replica could take over.
+    /// The replica is in sync: it has the whole log, and its store has confirmed the backfill.
     pub(crate) copied: bool,
     pub(crate) witness_met: bool,
     /// The replica took this owner for dead and let the witness take over: it will not answer in this term any more.
@@ -64,10 +67,16 @@ pub(crate) struct Lead {
     pub(crate) unmet_since: Option<Instant>,
     /// What was acked at the last look: no progress since means that something was lost.
     pub(crate) looked: Option<u64>,
+    /// Consecutive ticks at which frames were waiting and none was acknowledged.
+    pub(crate) stalled_ticks: u32,
+    /// The lane to the replica may have dropped frames.
+    pub(crate) frames_lost: bool,
     /// The replica was sent the tail up to here.
     pub(crate) sent: u64,
     /// Looks in a row at which the slot was to be handed over, and had frames that were not shown yet.
     pub(crate) busy_looks: u32,
+    /// It took the slot over, and does not follow the ring before this time: while views differ, the slot would go back and forth.
+    pub(crate) stays_until: Option<Instant>,
     /// Publishes of this node that came while the slot is being handed over.
     pub(crate) held: Queue,
     /// What was asked before all was shown that may have been shown before.
@@ -98,14 +107,29 @@ pub(crate) struct Copy {
     pub(crate) fence: u64,
     /// Every frame that was shown in this lineage is here.
     pub(crate) whole: bool,
+    /// Whether the store has made the copy durable.
+    pub(crate) durability: Durability,
     /// Who is asked for pages.
     pub(crate) source: Source,
-    /// The witness knows that this copy is whole.
+    /// The lane to the owner may have dropped the last acknowledgement.
+    pub(crate) ack_lost: bool,
+    /// The witness knows that this copy is in sync.
     pub(crate) told: bool,
     /// What the owner's disk has, as lineages and numbers: looked through for what only this node's has.
     pub(crate) places: HashSet<(u64, u64)>,
     /// What only this node's disk has is on its way to the owner.
     pub(crate) brings: Option<Box<super::heal::Merge>>,
+}
+
+/// Whether a replica's store has confirmed all that the replica had when its backfill ended.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Durability {
+    /// No confirmation was requested, or the last one failed.
+    Unknown,
+    /// The confirmation with this id is pending.
+    Requested(u64),
+    /// The store has confirmed it.
+    Confirmed,
 }
 
 /// Where a replica has its pages from.
@@ -124,6 +148,8 @@ pub(crate) enum Source {
 pub(crate) enum Hole {
     /// Nothing is copied; the owner is asked what it has of which lineage.
     Starts,
+    /// Nothing is copied; the owner is asked whether its replica is in sync, so that this disk can forget the slot.
+    Replicated,
     /// The rooms behind this key are missing, and all that is on disk.
     Rooms(Bytes),
     /// This node's disk has a past, and the owner's is looked through from there on for what it lacks of that.
@@ -226,6 +252,16 @@ impl Lead {
         self.apart.is_some_and(|(apart, since)| apart == life && since + APART > now)
     }
 
+    /// Advances by one tick, and returns whether to send the unacknowledged frames again.
+    pub(crate) fn is_resend_due(&mut self) -> bool {
+        let waits = self.sent > self.acked.unwrap_or(0);
+        let stands = std::mem::replace(&mut self.looked, self.acked) == self.acked;
+        // A replica ignores frames until it has met the owner.
+        let lost = std::mem::take(&mut self.frames_lost) || self.acked.is_none();
+        self.stalled_ticks = if waits && stands { self.stalled_ticks.wrapping_add(1) } else { 0 };
+        waits && (lost || self.stalled_ticks % RESEND_TICKS == 1)
+    }
+
     /// The same owner in its next term: nobody has answered to that yet.
     pub(crate) fn renewed(self) -> Lead {
         let (acked, copied, witness_met, deserted) = (None, false, false, false);
@@ -236,8 +272,20 @@ impl Lead {
 impl Copy {
     /// A copy of `book`, if it was one, until the owner is met.
     pub(crate) fn new(book: Option<Book>, whole: bool, (hole, fence): (Hole, u64)) -> Copy {
-        let (source, places) = (Source::Owner, HashSet::new());
-        Copy { book, met: false, base: 0, hole, fence, whole, source, told: false, places, brings: None }
+        let (durability, source, places) = (Durability::Unknown, Source::Owner, HashSet::new());
+        let (met, ack_lost, told) = (false, false, false);
+        Copy { book, met, base: 0, hole, fence, whole, durability, source, ack_lost, told, places, brings: None }
+    }
+
+    /// Whether the copy has the whole log and the store has confirmed it. A copy that is only `whole` can take over, but the
+    /// cluster does not give up another copy for it.
+    pub(crate) fn is_in_sync(&self) -> bool {
+        self.whole && self.hole == Hole::Closed && self.durability == Durability::Confirmed
+    }
+
+    /// Starts the backfill again from its first page.
+    pub(crate) fn restart(&mut self) {
+        (self.hole, self.brings, self.durability) = (Hole::Rooms(Bytes::new()), None, Durability::Unknown);
     }
 
     /// Looks again whether it could take over.

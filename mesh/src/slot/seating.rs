@@ -24,8 +24,8 @@ impl Slots {
         };
         let me = self.me();
         let part = match &seat.role {
-            Role::Leads(lead) => Part::Owner { copied: lead.copied },
-            Role::Copies(copy) => Part::Replica { whole: copy.whole },
+            Role::Leads(_) => Part::Owner { copied: self.has_two_copies(number) },
+            Role::Copies(copy) => Part::Replica { whole: copy.is_in_sync() },
             Role::Watches(_) if seat.term.triple.witness == Some(me) => Part::Witness,
             Role::Watches(_) => Part::None,
         };

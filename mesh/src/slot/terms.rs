@@ -2,7 +2,7 @@
 //!
 //! Invariants: see `seat`; every step is one of `mesh/model/src/rules.rs` (`propose`, `vote`, `enter`, `begin`, `fork`).
 
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use super::{
     Slot, Slots,
@@ -21,6 +21,8 @@ use crate::{
 const NOTHING: (Hole, u64) = (Hole::Closed, u64::MAX);
 /// Lineages that are remembered after this node left them, per slot: each one needs a failure of two nodes.
 const LEFT_MAX: usize = 8;
+/// How long a new owner keeps a slot that the ring assigns to another node.
+const STAY: Duration = Duration::from_millis(500);
 
 impl Slots {
     /// This life of this node.
@@ -47,7 +49,7 @@ impl Slots {
                 }
                 self.handle_shown(number, from, term.id, after, now, now_ms);
             }
-            Say::Ack { term, n, whole } => self.handle_ack(number, from, term, (n, whole), now_ms),
+            Say::Ack { term, n, whole } => self.handle_ack(number, from, term, (n, whole), now, now_ms),
             Say::Shown { term, n } => self.handle_shown(number, from, term, n, now, now_ms),
             Say::Yield { term } => self.handle_yield(number, from, &term, now, now_ms),
             Say::Welcome { term, known } => self.handle_welcome(number, from, (term, known), now, now_ms),
@@ -220,6 +222,7 @@ impl Slots {
         let ended = old.as_ref().map(|seat| seat.term).filter(|term| term.id.lineage != next.id.lineage);
         let sealed = old.as_ref().filter(|_| follows).and_then(Seat::handed_over_since);
         self.end_term(number, sealed);
+        self.outdate_saved(number, next.id);
         let copied = old.as_ref().filter(|seat| seat.term.triple.owner == next.triple.owner).map(|seat| &seat.role);
         let keeps = next.triple.witness == Some(me) && matches!(copied, Some(Role::Copies(_)));
         self.foreign.remove(&number);
@@ -263,7 +266,7 @@ impl Slots {
                 Some(mut book) if whole => {
                     // What is published while it takes over is stamped in this term.
                     book.begin(next.id);
-                    let lead = Lead { base: book.n, ..Lead::default() };
+                    let lead = Lead { base: book.n, stays_until: Some(now + STAY), ..Lead::default() };
                     self.seats.insert(number, Seat::new(next, Role::Leads(lead)));
                     self.take_over(number, book, None, now, now_ms);
                     self.begin(number, now_ms);
@@ -294,6 +297,7 @@ impl Slots {
     /// What was under way in the term before is over. `sealed` = since when the slot stands still, if this node hands it over.
     fn end_term(&mut self, number: u16, sealed: Option<Instant>) {
         self.offers.remove(&number);
+        self.requests.cancel(number);
         self.sealed.remove(&number);
         self.sealed.extend(sealed.map(|since| (number, since)));
     }

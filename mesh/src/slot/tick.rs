@@ -120,6 +120,7 @@ impl Slots {
         let (shard, of) = (self.config.shard, self.config.shards);
         for (node, lane) in std::mem::take(&mut self.resync) {
             self.send(node, u16::from(lane), Control::Resync { shard, of, lane }.encode());
+            self.send_store_state(node, u16::from(lane));
             // A new term may have been among what was lost, and then it follows somebody who leads no more.
             self.say_terms(node, |number| lane_of(number) == lane);
         }

@@ -1,7 +1,8 @@
 //! Publishes of this node that wait for an owner: one that is elsewhere, or the next one while a slot is being handed over.
 //!
 //! Invariants: a publish stays queued until it is answered or its deadline passes, and is resent in order, so that the owner's checks
-//! of `oseq` and of the publish before it make it exactly once and in order; a queue is bounded in number and in bytes.
+//! of `oseq` and of the publish before it make it exactly once and in order; a queue is bounded in number and in
+//! bytes, and an empty one takes a publish of any size.
 
 use std::{
     collections::VecDeque,
@@ -71,7 +72,7 @@ impl Queue {
     pub(crate) fn push(&mut self, frame: Frame, ask: Ask, deadline: Instant) -> Result<(), (Ask, Answer)> {
         let unanswered = Unanswered { frame, ask, deadline, sent_at: None, is_due: true };
         let bytes = self.bytes + unanswered.bytes();
-        if self.publishes.len() >= UNANSWERED_MAX || bytes > UNANSWERED_BYTES_MAX {
+        if self.publishes.len() >= UNANSWERED_MAX || (bytes > UNANSWERED_BYTES_MAX && !self.is_empty()) {
             return Err(unanswered.refused(Refusal::BUSY));
         }
         self.bytes = bytes;

@@ -6,6 +6,7 @@ use bytes::Bytes;
 
 use super::{
     message::{Control, DecodeError, KIND_CONTROL, KIND_FRAME, KIND_KEEP, decode_whole},
+    notice::Notice,
     triple,
 };
 use crate::room::RoomKey;
@@ -64,6 +65,12 @@ pub enum Address {
 impl Address {
     /// Reads the address of an application frame.
     pub fn peek(bytes: &Bytes) -> Result<Address, DecodeError> {
+        if Notice::is(bytes) {
+            return Ok(match Notice::decode(bytes)? {
+                Notice::Holding { slot, .. } => Address::Slot(slot),
+                Notice::Store { .. } | Notice::Progress => Address::Everybody,
+            });
+        }
         let frame = match LaneKind::of(bytes)? {
             LaneKind::Frame => 0,
             LaneKind::Keep => triple::KEEP_HEAD,

@@ -121,7 +121,7 @@ impl Frame {
     /// About as many bytes as it has encoded.
     pub(crate) fn size(&self) -> usize {
         let names = self.room.as_bytes().len() + self.id.len() + self.from.len();
-        FRAME_HEADER + names + 256 * self.except.len().min(1) + self.payload.len()
+        FRAME_HEADER + names + self.except.iter().map(|name| 2 + name.len()).sum::<usize>() + self.payload.len()
     }
 
     /// Writes the frame's bytes.

@@ -1,9 +1,10 @@
-//! The disk of a slot in which this node holds nothing: nobody asks for it, so it is offered to who leads the slot.
+//! Frames on the disk of a node that is neither owner nor replica of their slot.
 //!
-//! A node that was dead, stood still, or lost its seat may have the last copy of a message. It brings what the owner lacks, as a new
-//! replica does (`past`), and then its disk forgets the slot.
+//! If they may include the last copy of a message, the node sends the owner what it lacks, as a new replica does (`past`), and then
+//! forgets the slot. If they are a prefix of the owner's log, the node keeps them while it may become the replica again, and
+//! otherwise forgets them once the slot has two copies elsewhere.
 //!
-//! Invariants: whoever has seats gets time to make its copies first; an offer is to one owner, and begins anew with another.
+//! Invariant: an offer is to one owner, and starts again with another.
 
 use std::{
     collections::HashSet,
@@ -16,12 +17,15 @@ use super::{
     super::{Slots, heal::Merge, lives::HEARD, seat::Hole},
     Page,
 };
-use crate::wire::triple::{Known, Life};
+use crate::wire::{
+    request::{Part, Seats},
+    triple::{Known, Life},
+};
 
 /// How long a disk waits after its node went out of a slot.
 const DELAY: Duration = Duration::from_secs(2);
 
-/// See the module.
+/// The state of one offer.
 #[derive(Debug)]
 pub(crate) struct Offer {
     begins_at: Instant,
@@ -33,9 +37,14 @@ pub(crate) struct Offer {
 }
 
 impl Slots {
-    /// Offers what is on disk of a slot that another node leads, if that was not done.
+    /// Advances the offer of a slot that another node owns, if the disk has frames of it.
     pub(in super::super) fn tend_offer(&mut self, number: u16, owner: Life, now: Instant, now_ms: u64) {
-        if !self.unasked.contains(&number) || owner == self.me() || self.is_silent(owner, HEARD, now) {
+        if !self.disk.holds(number) {
+            return;
+        }
+        let is_prefix =
+            self.seats.get(&number).is_some_and(|seat| self.disk.prefix(number, seat.term.id.lineage).is_some());
+        if owner == self.me() || self.is_silent(owner, HEARD, now) || (is_prefix && self.may_need(number)) {
             self.offers.remove(&number);
             return;
         }
@@ -46,20 +55,49 @@ impl Slots {
             places: HashSet::new(),
             brings: None,
         });
-        if offer.hole != Hole::Closed {
-            self.merge_again(number, now, now_ms);
-        } else if offer.begins_at <= now {
-            offer.hole = Hole::Starts;
+        if offer.hole == Hole::Closed && offer.begins_at <= now {
+            offer.hole = if is_prefix { Hole::Replicated } else { Hole::Starts };
+        }
+        if offer.hole.asks() {
+            self.requests.want(number);
+        }
+        self.merge_again(number, now, now_ms);
+    }
+
+    /// Whether the ring assigns this node a copy of the slot, or will again after its restart.
+    fn may_need(&self, number: u16) -> bool {
+        let me = self.config.node;
+        self.is_draining() || self.table.as_ref().is_some_and(|table| table.triple(number)[..2].contains(&Some(me)))
+    }
+
+    /// The owner's reply to whether its replica is in sync.
+    pub(super) fn handle_replicated(&mut self, number: u16, body: Option<&Bytes>) {
+        let term = self.seats.get(&number).map(|seat| seat.term);
+        let replicated = Seats { term, part: Part::Owner { copied: true } };
+        // Otherwise the next tick starts a new offer.
+        if self.offers.remove(&number).is_some()
+            && body.is_some_and(|body| Seats::decode(body) == Ok(replicated))
+            && !self.may_need(number)
+        {
+            self.forget(number);
         }
     }
 
     /// The owner's answer.
     pub(super) fn handle_offered(&mut self, number: u16, asked: &Hole, page: Option<Page>, now: Instant, now_ms: u64) {
+        let lineage = self.seats.get(&number).map(|seat| seat.term.id.lineage);
         let Some(offer) = self.offers.get_mut(&number).filter(|offer| offer.hole == *asked) else { return };
         match page {
             Some(Page::Rooms(page)) => {
                 let starts = page.into_starts();
                 offer.known = starts.known(u64::MAX);
+                if let Some(lineage) =
+                    lineage.filter(|lineage| starts.of(u64::MAX).is_some_and(|term| term.lineage == *lineage))
+                    && self.disk.adopt(number, lineage, &offer.known, &mut self.outputs)
+                {
+                    self.offers.remove(&number);
+                    return;
+                }
                 offer.hole = if starts.know_all(u64::MAX) { Hole::Brought } else { Hole::Compared(0) };
             }
             Some(Page::Disk(scanned)) => {
@@ -70,7 +108,7 @@ impl Slots {
             None => return,
         }
         if offer.hole != Hole::Brought {
-            return self.ask_for_copies();
+            return self.requests.want(number);
         }
         let (known, places) = (offer.known, std::mem::take(&mut offer.places));
         let base = self.merge_base(number);
@@ -79,11 +117,5 @@ impl Slots {
             offer.brings = Some(Merge::new(into, known, places, base));
         }
         self.merge(number, now, now_ms);
-        self.ask_for_copies();
     }
-}
-
-/// The page of a copy that was asked for, if it is one.
-pub(super) fn page(body: Option<&Bytes>, number: u16) -> Option<Page> {
-    Page::decode(body?.clone(), number).ok()
 }

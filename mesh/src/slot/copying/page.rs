@@ -7,7 +7,12 @@ use std::{sync::Arc, time::Instant};
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use bytestring::ByteString;
 
-use super::super::{Limits, Scanned, Stamp, book::Book, seat::Hole, starts::Starts};
+use super::super::{
+    Limits, Resume, Scanned, Stamp,
+    book::{Book, BookRoom},
+    seat::Hole,
+    starts::Starts,
+};
 use crate::{
     NodeId,
     room::RoomKey,
@@ -19,10 +24,12 @@ use crate::{
 
 /// Bytes of rooms in one page; the room that crosses it is the last.
 const PAGE_BYTES: usize = 256 * 1024;
+/// The newest frames of a slot whose publishers are saved at a graceful shutdown, in case another node resends one.
+const SAVED_PUBLISHES: u64 = 128;
 
 /// What a page of rooms says.
 #[derive(Debug, Default, PartialEq)]
-pub(super) struct RoomsPage {
+pub(in super::super) struct RoomsPage {
     /// The key of the last room; empty = there are no more.
     pub(super) more: Bytes,
     watermark: u64,
@@ -46,16 +53,32 @@ pub(super) enum Page {
     Disk(Scanned),
 }
 
-impl Hole {
-    /// As a question carries it: `fence u64 | number u32 | lineage u64 | 1 u8, key`, `… | 2 u8 | n u64` or `… | 3 u8`.
-    pub(super) fn encode(&self, (fence, stamped): (u64, TermId)) -> Bytes {
+/// A request for one page.
+#[derive(Debug, PartialEq)]
+pub(super) struct PageRequest {
+    pub(super) hole: Hole,
+    /// The last frame that the requester needs, and the term that stamped it.
+    pub(super) fence: (u64, TermId),
+    /// For a page of rooms: the requester's disk has all frames up to this offset. Must be 0 for a node of version 0.1.
+    pub(super) since: u64,
+}
+
+impl PageRequest {
+    /// Layout: `fence u64 | number u32 | lineage u64`, then `1 u8, key`, `2 u8, n u64`, `3 u8` or `4 u8, since u64, key`.
+    pub(super) fn encode(&self) -> Bytes {
+        let (fence, stamped) = self.fence;
         let mut out = BytesMut::new();
         out.put_u64(fence);
         out.put_u32(stamped.number);
         out.put_u64(stamped.lineage);
-        match self {
-            Hole::Rooms(after) => {
+        match &self.hole {
+            Hole::Rooms(after) if self.since == 0 => {
                 out.put_u8(1);
+                out.put_slice(after);
+            }
+            Hole::Rooms(after) => {
+                out.put_u8(4);
+                out.put_u64(self.since);
                 out.put_slice(after);
             }
             Hole::Disk(after) | Hole::Compared(after) => {
@@ -63,21 +86,22 @@ impl Hole {
                 out.put_u64(*after);
             }
             Hole::Starts => out.put_u8(3),
-            Hole::Brought | Hole::Closed => {}
+            Hole::Replicated | Hole::Brought | Hole::Closed => {}
         }
         out.freeze()
     }
 
-    pub(super) fn decode(mut bytes: &[u8]) -> Option<(Hole, (u64, TermId))> {
+    pub(super) fn decode(mut bytes: &[u8]) -> Option<PageRequest> {
         let fence = bytes.try_get_u64().ok()?;
         let stamped = TermId { number: bytes.try_get_u32().ok()?, lineage: bytes.try_get_u64().ok()? };
-        let hole = match bytes.try_get_u8().ok()? {
-            1 => Hole::Rooms(Bytes::copy_from_slice(bytes)),
-            2 => Hole::Disk(bytes.try_get_u64().ok()?),
-            3 => Hole::Starts,
+        let (since, hole) = match bytes.try_get_u8().ok()? {
+            1 => (0, Hole::Rooms(Bytes::copy_from_slice(bytes))),
+            2 => (0, Hole::Disk(bytes.try_get_u64().ok()?)),
+            3 => (0, Hole::Starts),
+            4 => (bytes.try_get_u64().ok()?, Hole::Rooms(Bytes::copy_from_slice(bytes))),
             _ => return None,
         };
-        Some((hole, (fence, stamped)))
+        Some(PageRequest { hole, fence: (fence, stamped), since })
     }
 }
 
@@ -132,15 +156,48 @@ impl RoomsPage {
         Starts::told(self.starts)
     }
 
-    /// The rooms of a book behind a key. The first page has what was published, too.
-    pub(super) fn of(book: &Book, after: &[u8]) -> RoomsPage {
-        let mut page = RoomsPage { watermark: book.watermark, ..RoomsPage::default() };
-        if after.is_empty() {
-            page.starts = book.starts.iter().collect();
-            page.published = book.origins.published(book.shown);
-            page.again = book.origins.published_again().filter(|(_, stamp)| stamp.n <= book.shown).collect();
-            page.ids = book.ids.recorded().filter(|(_, _, stamp)| stamp.n <= book.shown).collect();
+    /// All of a book that survives a graceful shutdown, without frames: the disk has those.
+    pub(in super::super) fn summary(book: &Book) -> RoomsPage {
+        let mut page = RoomsPage::first(book);
+        // Publishers restart too, perhaps with a lower generation, so single publishes are saved and no high-water marks.
+        let is_recent = |(_, stamp): &(Origin, Stamp)| stamp.lineage != 0 && stamp.n + SAVED_PUBLISHES > book.shown;
+        page.again.extend(page.published.drain(..).filter(is_recent));
+        let rooms = book.rooms.iter().filter(|(_, room)| room.last > book.watermark || room.newest_ms > 0);
+        let part = |(key, room): (&RoomKey, &BookRoom)| RoomPart {
+            key: key.clone(),
+            last: room.last,
+            newest_ms: room.newest_ms,
+            frames: Vec::new(),
+        };
+        page.rooms = rooms.map(part).collect();
+        page
+    }
+
+    /// Drops the idempotency keys.
+    pub(in super::super) fn forget_ids(&mut self) {
+        self.ids.clear();
+    }
+
+    pub(in super::super) fn into_resume(self, lineage: u64, n: u64) -> Resume {
+        let rooms = self.rooms.into_iter().map(|room| (room.key, room.last)).collect();
+        Resume { lineage, n, rooms, watermark: self.watermark }
+    }
+
+    /// A page without rooms: the terms and the recent publishes of a book.
+    fn first(book: &Book) -> RoomsPage {
+        RoomsPage {
+            watermark: book.watermark,
+            published: book.origins.published(book.shown),
+            again: book.origins.published_again().filter(|(_, stamp)| stamp.n <= book.shown).collect(),
+            ids: book.ids.recorded().filter(|(_, _, stamp)| stamp.n <= book.shown).collect(),
+            ..RoomsPage::starts_of(book)
         }
+    }
+
+    /// The rooms of a book behind a key, with their frames after offset `since`. The first page also has what was published.
+    pub(super) fn of(book: &Book, after: &[u8], since: u64) -> RoomsPage {
+        let later = || RoomsPage { watermark: book.watermark, ..RoomsPage::default() };
+        let mut page = if after.is_empty() { RoomsPage::first(book) } else { later() };
         let mut keys: Vec<&RoomKey> = book.rooms.keys().filter(|key| &key.as_bytes()[..] > after).collect();
         keys.sort_unstable();
         let mut bytes = 0;
@@ -150,7 +207,7 @@ impl RoomsPage {
                 break;
             }
             let room = &book.rooms[key];
-            let frames: Vec<Arc<Frame>> = room.log.range(0, u64::MAX).cloned().collect();
+            let frames: Vec<Arc<Frame>> = room.log.range(since, u64::MAX).cloned().collect();
             bytes += 64 + frames.iter().map(|frame| frame.payload.len() + 200).sum::<usize>();
             page.rooms.push(RoomPart { key: key.clone(), last: room.last, newest_ms: room.newest_ms, frames });
         }
@@ -158,7 +215,7 @@ impl RoomsPage {
     }
 
     /// Adds the page to a copy, which may have frames of its own by now.
-    pub(super) fn merge_into(self, book: &mut Book, fence: u64, limits: &Limits, now: Instant) {
+    pub(in super::super) fn merge_into(self, book: &mut Book, fence: u64, limits: &Limits, now: Instant) {
         let whole = self.more.is_empty();
         if !self.starts.is_empty() && fence != u64::MAX {
             book.starts.recall(&self.starts, fence);
@@ -183,7 +240,7 @@ impl RoomsPage {
     /// Layout, big-endian: `1 u8 | watermark u64 | more (len u16, key) | count u32 × (first n u64, term u32, lineage u64) |
     /// twice (count u32 × (node u16, shard u8, generation u64, oseq u64, lineage u64, n u64)) | count u32 × (room (len u16),
     /// id (len u8), lineage u64, n u64) | rooms to the end: key (len u16), last u64, newest_ms u64, count u32 × (len u32, frame)`.
-    pub(super) fn encode(&self) -> Bytes {
+    pub(in super::super) fn encode(&self) -> Bytes {
         let mut out = BytesMut::new();
         out.put_u8(1);
         out.put_u64(self.watermark);
@@ -211,6 +268,14 @@ impl RoomsPage {
             room.frames.iter().for_each(|frame| put_frame(&mut out, frame));
         }
         out.freeze()
+    }
+
+    /// Reads what [`RoomsPage::encode`] wrote.
+    pub(in super::super) fn decode_whole(bytes: Bytes) -> Option<RoomsPage> {
+        match Page::decode(bytes, 0).ok()? {
+            Page::Rooms(page) => Some(page),
+            Page::Disk(_) => None,
+        }
     }
 
     fn decode(mut bytes: Bytes) -> Result<RoomsPage, DecodeError> {
@@ -262,7 +327,7 @@ fn take_published(bytes: &mut Bytes) -> Result<Vec<(Origin, Stamp)>, DecodeError
     Ok(published)
 }
 
-fn put_frame(out: &mut BytesMut, frame: &Frame) {
+pub(in super::super) fn put_frame(out: &mut BytesMut, frame: &Frame) {
     let bytes = frame.encode();
     out.put_u32(u32::try_from(bytes.len()).unwrap_or(u32::MAX));
     out.put_slice(&bytes);
@@ -274,7 +339,7 @@ fn put_key(out: &mut BytesMut, key: &[u8]) {
     out.put_slice(key);
 }
 
-fn take_frame(bytes: &mut Bytes) -> Result<Arc<Frame>, DecodeError> {
+pub(in super::super) fn take_frame(bytes: &mut Bytes) -> Result<Arc<Frame>, DecodeError> {
     let len = bytes.try_get_u32().map_err(short)? as usize;
     if bytes.len() < len {
         return Err(DecodeError::Truncated);

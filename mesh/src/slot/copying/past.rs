@@ -11,19 +11,20 @@
 use std::{collections::HashSet, time::Instant};
 
 use super::super::{
-    Output, Slots,
+    Slots,
     heal::Merge,
     seat::{Copy, Hole, Seat, Source},
 };
 
 /// So much may wait to be written; beyond it, it is copied from the owner with the rest.
 const HELD_MAX: usize = 1_024;
+const HELD_BYTES_MAX: usize = 1024 * 1024;
 
 impl Hole {
     /// Whether pages are asked for.
     pub(super) fn asks(&self) -> bool {
         match self {
-            Hole::Starts | Hole::Rooms(_) | Hole::Compared(_) | Hole::Disk(_) => true,
+            Hole::Starts | Hole::Replicated | Hole::Rooms(_) | Hole::Compared(_) | Hole::Disk(_) => true,
             Hole::Brought | Hole::Closed => false,
         }
     }
@@ -41,6 +42,9 @@ impl Slots {
             return self.write_anew(number);
         }
         let known = book.starts.known(book.n);
+        if self.disk.adopt(number, book.term.lineage, &known, &mut self.outputs) {
+            return self.end_past(number);
+        }
         if copy.hole == Hole::Disk(0) && !book.starts.know_all(book.n) {
             (copy.hole, copy.places) = (Hole::Compared(0), HashSet::new());
             return;
@@ -58,23 +62,33 @@ impl Slots {
 
     /// Nothing that the owner lacks is on this disk: it gets what the owner's has, and what was shown since.
     pub(in super::super) fn write_anew(&mut self, number: u16) {
-        self.outputs.push_back(Output::Forget { slot: number });
-        self.unasked.remove(&number);
+        self.forget(number);
         self.offers.remove(&number);
-        for frame in self.pasts.remove(&number).unwrap_or_default() {
+        self.end_past(number);
+    }
+
+    /// The disk has only frames of the owner's log now: a replica writes what it held back and fetches the rest.
+    fn end_past(&mut self, number: u16) {
+        let held = self.pasts.remove(&number).unwrap_or_default();
+        self.open_hole(number);
+        for frame in held {
             let bytes = frame.encode();
-            self.outputs.push_back(Output::Append { frame, bytes });
+            self.disk.append(frame, bytes, &mut self.outputs);
         }
+        let since = self.backfill_since(number);
         if let Some(copy) = self.seats.get_mut(&number).and_then(Seat::copy_mut) {
-            (copy.hole, copy.brings) = (Hole::Disk(0), None);
+            (copy.hole, copy.brings) = (Hole::Disk(since), None);
+            self.continue_copy(number);
+            self.ask_for_copies();
         }
-        self.ask_for_copies();
     }
 
     /// Keeps what waits to be written within bounds.
     pub(in super::super) fn bound_held(&mut self, number: u16) {
-        let copy = self.seats.get_mut(&number).and_then(Seat::copy_mut);
-        if let (Some(held), Some(copy)) = (self.pasts.get_mut(&number).filter(|held| held.len() > HELD_MAX), copy)
+        let Some(held) = self.pasts.get_mut(&number) else { return };
+        let bytes: usize = held.iter().map(|frame| frame.payload.len()).sum();
+        if (held.len() > HELD_MAX || bytes > HELD_BYTES_MAX)
+            && let Some(copy) = self.seats.get_mut(&number).and_then(Seat::copy_mut)
             && let Some(book) = &copy.book
         {
             held.clear();

@@ -186,12 +186,11 @@ fn a_dead_owner_is_followed_by_its_replica_and_nobody_is_told_of_a_gap() {
 #[test]
 fn a_slot_that_begins_could_be_taken_over_from_its_first_message_on() {
     let (mut world, room) = (World::new(3), room_of(0, 3));
-    let questions = |world: &World| world.nodes.iter().map(|node| node.slots.next_read).sum::<u64>();
-    let before = questions(&world);
     world.publish(0, &room, "first");
     world.settle();
     let whole = world.nodes.iter().filter(|node| node.slots.seats(room.slot()).part == Part::Replica { whole: true });
-    assert_eq!((whole.count(), questions(&world)), (1, before), "without a page");
+    let pages: u64 = world.nodes.iter().map(|node| node.slots.handover().progress).sum();
+    assert_eq!((whole.count(), pages), (1, 0), "without a page");
 }
 
 #[test]
@@ -574,7 +573,8 @@ fn a_frame_that_comes_twice_is_shown_once() {
 fn an_owner_that_cannot_keep_a_message_refuses_it_whoever_publishes() {
     let (mut world, room) = (World::new(2), room_of(0, 2));
     // The other node's disk has a past to be seen to: its copy is not whole yet.
-    world.nodes[1].slots.note_head(room.slot(), 5);
+    world.nodes[1].slots.disk = Disk::new(&[(room.slot(), 5)].into());
+    world.nodes[1].slots.set_store_queue(1, 2);
     world.join(1, &room, Want::Nothing);
     let kept = world.publish_with(1, &room, "kept", 0, "id");
     world.settle();
@@ -848,9 +848,7 @@ fn a_question_without_an_answer_does_not_stop_a_stream_that_was_filled_since() {
     let lost = loop {
         world.perform(0);
         world.carry((0, follower));
-        let outputs = &mut world.nodes[usize::from(follower)].slots.outputs;
-        if let Some(at) = outputs.iter().position(|output| matches!(output, Output::Fetch { .. })) {
-            let Some(Output::Fetch { read, .. }) = outputs.remove(at) else { unreachable!() };
+        if let Some(read) = world.nodes[usize::from(follower)].slots.outputs.remove_fetch() {
             break read;
         }
         world.perform(follower);

@@ -4,7 +4,7 @@
 //! Time is virtual and a run is wholly decided by its plan and its seed: `cargo xtask sim slot --first SEED --seeds 1` plays
 //! it again. `network` and `links` are what is between processes, `node` a process and its driver, `store` its volume,
 //! `detector` what it believes of others, `faults` what strikes, `clients` who publishes and listens, `judge` what must never
-//! be seen, `runs` the plans.
+//! be seen, `operations` what an operator does, `runs` the plans.
 //!
 //! Invariants: nothing here asks a clock or a random source of its own, and nothing observable depends on the order of a hash
 //! map; everything that happens goes through `agenda`, in order of time and of being planned; the first broken promise ends
@@ -25,6 +25,7 @@ use crate::{
     slot::{History, Limits, Slots, Want},
     wire::{
         message::{Control, LaneMessage, Refusal},
+        notice::Notice,
         triple::{Say, Term, TermId},
     },
 };
@@ -38,6 +39,7 @@ mod links;
 mod moments;
 mod network;
 mod node;
+mod operations;
 mod probe;
 mod rest;
 mod runs;
@@ -76,6 +78,7 @@ enum Event {
     Stall { at: usize, lasts: Ms },
     Mend((usize, usize), Ms),
     Storage(usize),
+    Confirm { at: usize, life: u64, slot: u16, id: u64, writes: u64 },
     Drained { at: usize, since: Ms, away: Ms },
     Depart { at: usize, since: Ms },
     Publish(usize),
@@ -139,6 +142,7 @@ struct Storm {
     /// Every slot had all its members once: from here on a frame needs two copies.
     full: bool,
     judge: Judge,
+    archive: operations::Archive,
     trace: Trace,
     counts: BTreeMap<&'static str, u64>,
     /// Every term that was led, by slot.
@@ -167,6 +171,9 @@ fn rooms_of(slot: u16) -> &'static [RoomKey] {
 /// What is sent, in a few characters.
 fn describe(bytes: &Bytes) -> String {
     let id = |id: &TermId| format!("{} of {:x}", id.number, id.lineage);
+    if Notice::is(bytes) {
+        return format!("{:?}", Notice::decode(bytes));
+    }
     match LaneMessage::decode(bytes) {
         Ok(LaneMessage::Frame(frame)) if frame.term == 0 => format!("publish {:?}", Key::decode(&frame.payload)),
         Ok(LaneMessage::Frame(frame)) => {
@@ -229,6 +236,7 @@ impl Storm {
             numbers: rooms.iter().cloned().enumerate().map(|(number, room)| (room, number)).collect(),
             rooms,
             judge,
+            archive: operations::Archive::default(),
             rng,
             now: 0,
             base: Instant::now(),
@@ -349,6 +357,7 @@ impl Storm {
             Event::Stall { at, lasts } => self.stall(at, lasts),
             Event::Mend(pair, since) => self.mend(pair, since),
             Event::Storage(at) => self.set_storage(at, true),
+            Event::Confirm { at, life, slot, id, writes } => self.confirm(at, life, (slot, id), writes),
             Event::Drained { at, since, away } => self.drained(at, since, away),
             Event::Depart { at, since } => self.depart(at, since),
             Event::Publish(who) => self.publish(who),

@@ -75,6 +75,7 @@ impl Storm {
     pub(super) fn look(&mut self) {
         self.at(LOOK, Event::Look);
         self.look_at_terms();
+        self.look_at_archive();
         for at in 0..self.nodes.len() {
             if !self.nodes[at].is_up() || self.nodes[at].paused.is_some() {
                 continue;
@@ -174,6 +175,11 @@ impl Storm {
         node.ready |= all.is_subset(&known) || self.now + 1_000 > node.unwell_until;
         let view = View { version, table: table(&ids), members, outside };
         self.input(at, Input::View(Arc::new(view)));
+    }
+
+    /// Whether the node's last view has a member that could take its slots.
+    pub(super) fn sees_heirs(&self, at: usize) -> bool {
+        self.nodes[at].slots.as_ref().is_some_and(|slots| !slots.members.is_empty())
     }
 
     /// Whether everybody believes what is true.

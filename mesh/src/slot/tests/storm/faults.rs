@@ -1,7 +1,9 @@
 //! What strikes: processes die, stand still, drain and come back; nodes are cut off; links break; lanes are full.
 
+use std::time::Duration;
+
 use super::{Event, Ms, Storm, network::pair};
-use crate::wire::message::Refusal;
+use crate::slot::HandoverWatch;
 
 /// The most that a clock is wrong: far less than what is remembered by the time of day.
 const CLOCK_MAX: Ms = 30_000;
@@ -151,9 +153,7 @@ impl Storm {
 
     /// The disk takes frames, or does not.
     pub(super) fn set_storage(&mut self, at: usize, ok: bool) {
-        if let Some(slots) = &mut self.nodes[at].slots {
-            slots.set_storage(if ok { Ok(()) } else { Err(Refusal::StorageFull) });
-        }
+        self.nodes[at].store_failed = !ok;
         if !ok {
             self.count("full disks");
             self.trace.note(self.now, at, "disk is full", &[], String::new);
@@ -229,7 +229,7 @@ impl Storm {
         }
     }
 
-    /// The node says that it goes; it ends when it owns nothing any more, or after 10 s. `away` = until it comes back.
+    /// The node says that it goes; it ends when it holds no slot, or the handover stalls for 10 s. `away` = until it comes back.
     pub(super) fn drain(&mut self, at: usize, away: Ms) {
         if self.nodes[at].draining.is_some() || self.nodes[at].paused.is_some() {
             return;
@@ -254,17 +254,18 @@ impl Storm {
 
     /// Looks whether a draining node may end.
     pub(super) fn drained(&mut self, at: usize, since: Ms, away: Ms) {
-        let node = &self.nodes[at];
-        if node.draining != Some(since) {
-            return;
-        }
-        let owned = node.slots.as_ref().map_or(0, |slots| slots.census().owned);
-        let (early, late) = (self.now < since + 2_500, self.now >= since + 10_000);
-        if (owned > 0 || early || node.paused.is_some()) && !late && self.nodes.len() > 1 {
+        let (now, has_heirs) = (self.instant(), self.sees_heirs(at));
+        let node = &mut self.nodes[at];
+        let (Some(slots), true) = (&node.slots, node.draining == Some(since)) else { return };
+        let handover = slots.handover();
+        let watch = node.handover.get_or_insert_with(|| HandoverWatch::new(Duration::from_secs(10), now));
+        let stalled = watch.has_stalled(handover, now);
+        let waits = has_heirs && !stalled && (handover.held > 0 || self.now < since + 2_500);
+        if waits || node.paused.is_some() {
             return self.at(100, Event::Drained { at, since, away });
         }
-        if owned > 0 && self.judge.rules.strict {
-            self.judge.blame(format!("drain: node {at} owns {owned} slots 10 s after it said that it goes"));
+        if has_heirs && handover.held > 0 && self.judge.rules.strict {
+            self.judge.blame(format!("drain: node {at} exits with {handover:?}"));
         }
         self.stop(at, true, false);
         if away != Ms::MAX {

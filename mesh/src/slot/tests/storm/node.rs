@@ -10,11 +10,18 @@ use std::{
 
 use bytes::Bytes;
 
-use super::{Event, Ms, Storm, TICK, chatter, clients::Asked, judge::Key, network::Told, probe, store::Store};
+use super::{
+    Event, Ms, Storm, TICK, chatter,
+    clients::Asked,
+    judge::Key,
+    network::Told,
+    probe,
+    store::{QUEUE_LIMIT, QUEUE_MAX, Store, Write},
+};
 use crate::{
     LANES, NodeId, View,
-    slot::{Answer, Ask, Config, Found, Output, Publish, Resume, Scanned, Slots, Want},
-    wire::message::LaneMessage,
+    slot::{Answer, Ask, Config, Effect, Found, HandoverWatch, Output, Publish, Resume, Scanned, Slots, Want},
+    wire::message::{LaneMessage, Refusal},
 };
 
 /// What a driver hands to its slots.
@@ -28,6 +35,7 @@ pub(super) enum Input {
     Fetched { read: u64, body: Option<Bytes> },
     Read { read: u64, found: Option<Found> },
     Scanned { scan: u64, scanned: Option<Scanned> },
+    Confirmed { slot: u16, id: u64 },
     Publish { room: usize, key: Key, ids: bool, ask: Ask },
     Chat { room: usize, number: u64 },
     Join { room: usize, want: Want, ask: Ask },
@@ -50,6 +58,9 @@ pub(super) struct Node {
     /// It knows its cluster and takes clients.
     pub(super) ready: bool,
     pub(super) draining: Option<Ms>,
+    pub(super) handover: Option<HandoverWatch>,
+    /// Its store reports that it does not work.
+    pub(super) store_failed: bool,
     /// Frames it wrote in this life and was not told to forget.
     pub(super) holds: BTreeMap<u16, BTreeSet<(u64, u64)>>,
     /// So many frames for that peer and lane find the lane full.
@@ -92,7 +103,9 @@ impl Storm {
             started_ms,
             heads: node.store.heads(),
         };
-        node.slots = Some(Slots::new(config));
+        let mut slots = Slots::new(config);
+        slots.restore(Some(&node.store.open()));
+        (node.slots, node.handover, node.store_failed) = (Some(slots), None, false);
         (node.ready, node.draining, node.paused, node.alarm) = (false, None, None, None);
         node.holds.clear();
         node.full.clear();
@@ -113,7 +126,7 @@ impl Storm {
     /// The process is gone. `clean` = it said so and closed its volume.
     pub(super) fn stop(&mut self, at: usize, clean: bool, volume_lost: bool) {
         let alone = self.nodes.len() == 1;
-        let now = self.now;
+        let (now, now_ms) = (self.now, self.wall(at));
         let node = &mut self.nodes[at];
         let Some(slots) = node.slots.take() else { return };
         self.note_tails(at, &slots);
@@ -122,6 +135,8 @@ impl Storm {
             node.store.close();
             if alone {
                 node.resume = slots.to_resume();
+            } else {
+                node.store.saved = slots.save(now_ms);
             }
         } else {
             node.store.crash(volume_lost, now);
@@ -182,7 +197,38 @@ impl Storm {
         }
     }
 
+    /// Reports the state of the store to the slots, as the driver does before every input.
+    fn look_at_store(&mut self, at: usize) {
+        let Node { slots: Some(slots), store, store_failed, .. } = &mut self.nodes[at] else { return };
+        store.commit(self.now);
+        let queued = store.queued();
+        slots.set_store_queue(queued, QUEUE_LIMIT);
+        slots.set_storage(match (*store_failed, queued > QUEUE_LIMIT / 2) {
+            (true, _) => Err(Refusal::StorageFull),
+            (false, true) => Err(Refusal::BUSY),
+            (false, false) => Ok(()),
+        });
+        if queued > QUEUE_MAX {
+            self.judge.blame(format!("no backpressure: {queued} writes wait for the store of node {at}"));
+        }
+    }
+
+    /// Replies to `Effect::Confirm` when the first `writes` are durable.
+    pub(super) fn confirm(&mut self, at: usize, life: u64, (slot, id): (u16, u64), writes: u64) {
+        let node = &mut self.nodes[at];
+        if node.generation != life || !node.is_up() {
+            return;
+        }
+        node.store.commit(self.now);
+        if node.store.has_confirmed(writes) {
+            self.input(at, Input::Confirmed { slot, id });
+        } else {
+            self.at(50, Event::Confirm { at, life, slot, id, writes });
+        }
+    }
+
     fn look_at_time(&mut self, at: usize) {
+        self.look_at_store(at);
         let (now, now_ms) = (self.instant(), self.wall(at));
         let node = &mut self.nodes[at];
         if node.paused.is_some() {
@@ -197,6 +243,7 @@ impl Storm {
     }
 
     fn take(&mut self, at: usize, input: Input) {
+        self.look_at_store(at);
         let (now, now_ms) = (self.instant(), self.wall(at));
         if let Input::Leave { room, shard } = input
             && self.has_member(at, shard, room)
@@ -227,6 +274,7 @@ impl Storm {
             Input::Fetched { read, body } => slots.handle_fetched(read, body, now_ms),
             Input::Read { read, found } => slots.handle_read(read, found, now_ms),
             Input::Scanned { scan, scanned } => slots.handle_scanned(scan, scanned, now, now_ms),
+            Input::Confirmed { slot, id } => slots.handle_confirmed(slot, id, true),
             Input::Publish { room, key, ids, ask } => {
                 let publish = Publish {
                     room: rooms[room].clone(),
@@ -251,8 +299,16 @@ impl Storm {
     pub(super) fn perform(&mut self, at: usize) {
         loop {
             let mut refused = Vec::new();
-            while let Some(output) = self.nodes[at].slots.as_mut().and_then(Slots::poll_output) {
-                self.perform_one(at, output, &mut refused);
+            while let Some(effect) = self.nodes[at].slots.as_mut().and_then(Slots::poll_effect) {
+                let node = &mut self.nodes[at];
+                match effect {
+                    Effect::Output(output) => self.perform_one(at, output, &mut refused),
+                    Effect::Mark { slot, marker } => node.store.write(Write::Marker(slot, marker), self.now),
+                    Effect::Confirm { slot, id } => {
+                        let (life, writes) = (node.generation, node.store.accepted());
+                        self.at(TICK, Event::Confirm { at, life, slot, id, writes });
+                    }
+                }
             }
             let (now, now_ms) = (self.instant(), self.wall(at));
             let Node { slots: Some(slots), full, .. } = &mut self.nodes[at] else { break };
@@ -310,13 +366,13 @@ impl Storm {
                 self.trace.note(now, at, "keeps", &[frame.lineage, frame.n], || {
                     format!("{:?} n {} of {:x}", Key::decode(&frame.payload), frame.n, frame.lineage)
                 });
-                self.nodes[at].store.append(frame, now);
+                self.nodes[at].store.write(Write::Frame(frame), now);
             }
             Output::Forget { slot } => {
                 self.trace.note(now, at, "forgets", &[u64::from(slot)], || format!("slot {slot}"));
                 self.nodes[at].holds.remove(&slot);
                 self.forget_holder(at, slot);
-                self.nodes[at].store.forget(slot, now);
+                self.nodes[at].store.write(Write::Forget(slot), now);
             }
             Output::Read { read, room, after, upto, count, newest, .. } => {
                 let found = Some(self.nodes[at].store.read(&room, after, upto, count, newest));

@@ -88,6 +88,24 @@ const RUNS: &[Run] = &[
     Run { name: "drain-unheard", plan: |_| unheard(), script: Storm::drain_unheard },
     Run { name: "halves", plan: |_| halves(), script: Storm::halve },
     Run { name: "black-out", plan: |_| black_out(), script: Storm::black_out },
+    Run { name: "replace-disks", plan: |_| filled(), script: |storm| _ = storm.replace_disks() },
+    Run { name: "catch-up", plan: |_| filled(), script: |storm| _ = storm.catch_up() },
+    Run { name: "broken-store", plan: |_| filled(), script: |storm| _ = storm.break_store() },
+    Run {
+        name: "shrink",
+        plan: |_| Plan { nodes: 5, begins_with: 5, ends_with: 5, ..filled() },
+        script: |storm| _ = storm.shrink(),
+    },
+    Run {
+        name: "idle-full-stop",
+        plan: |_| Plan { members: 0, ..filled() },
+        script: |storm| _ = storm.replace_disks_after_full_stop(),
+    },
+    Run {
+        name: "full-stop",
+        plan: |_| Plan { nodes: 5, rules: Rules { pause: None, ..STRICT }, ..several() },
+        script: |storm| _ = storm.full_stop(),
+    },
     Run { name: "two-nodes", plan: |_| two(), script: Storm::trouble_two },
     Run { name: "one-node", plan: |_| one(), script: Storm::restart_one },
     Run { name: "jumpy", plan: jumpy, script: Storm::rage },
@@ -131,6 +149,20 @@ fn halves() -> Plan {
 
 fn several() -> Plan {
     Plan { rooms: 6, slots: 3, publishers: 6, members: 8, every: 300, ..QUIET }
+}
+
+/// Publishers fill twelve slots with much more history than a store's queue holds.
+fn filled() -> Plan {
+    Plan {
+        rooms: 12,
+        slots: 12,
+        publishers: 12,
+        members: 4,
+        every: 50,
+        delay: 20,
+        rules: Rules { pause: None, ..STRICT },
+        ..QUIET
+    }
 }
 
 /// A fourth node joins, and slots move to it.
@@ -419,6 +451,21 @@ fn act(storm: &mut Storm, run: &Run) -> Option<()> {
     storm.pass(1_000).then_some(())?;
     (storm.plan.chatter == 0 || storm.everybody_hears()).then_some(())?;
     let finals = storm.settle();
+    // Rooms without members are judged by what their publishers were told.
+    let acked_in = |room: usize| {
+        storm
+            .judge
+            .fates
+            .values()
+            .filter(|fate| fate.room == room)
+            .filter_map(|fate| fate.ok)
+            .filter(|(_, at)| *at >= from)
+            .min_by_key(|(_, at)| *at)
+    };
+    let known = |(room, lineage): (usize, u64)| {
+        if lineage == 0 { acked_in(room).map_or(0, |(stamp, _)| stamp.lineage) } else { lineage }
+    };
+    let lineages: Vec<u64> = lineages.into_iter().enumerate().map(known).collect();
     let ended = lineages.iter().zip(&finals).position(|(before, after)| *before != 0 && before != after);
     let clean = storm.nodes.len() == 1 && storm.judge.crashes.is_empty();
     if let (Some(room), true) = (ended, strict || clean) {
@@ -559,6 +606,39 @@ fn what_is_volatile_comes_once_or_not_and_always_when_all_is_well() {
 fn all_nodes_may_die_and_nothing_is_lost_that_is_on_a_disk() {
     let sums = check("black-out", SEEDS);
     assert!(sums["crashes"] == 30 && sums["acked"] > 1_000, "{sums:?}");
+}
+
+#[test]
+fn slow_stores_are_backfilled_without_overflow_and_safe_means_two_durable_copies() {
+    assert!(check("replace-disks", 1..4)["safe again"] >= 9);
+}
+
+#[test]
+fn a_node_that_returns_with_its_disk_fetches_only_what_it_missed() {
+    let sums = check("catch-up", 1..5);
+    assert!(sums["crashes"] > 0 && sums["clean stops"] > 0, "{sums:?}");
+}
+
+#[test]
+fn slots_move_away_from_a_store_that_fails_or_loses_its_content() {
+    let sums = check("broken-store", 1..5);
+    assert!((1..4).contains(&sums["full disks"]), "{sums:?}");
+}
+
+#[test]
+fn nodes_that_drain_at_once_stay_for_as_long_as_the_handover_advances() {
+    assert!(check("shrink", 1..4)["longest drain, ms"] > 10_000);
+}
+
+#[test]
+fn history_that_no_client_uses_after_a_full_stop_is_replicated() {
+    assert_eq!(check("idle-full-stop", 1..4)["crashes"], 9);
+}
+
+#[test]
+fn a_full_stop_keeps_every_epoch() {
+    let sums = check("full-stop", 1..21);
+    assert!(sums["clean stops"] == 60 && sums["recovered"] > 100, "{sums:?}");
 }
 
 #[test]

@@ -1,4 +1,4 @@
-//! One node's volume: what is written is read at once, and durable 50 ms later.
+//! One node's volume: a write is readable at once, and durable after the group commit and after all writes before it.
 //!
 //! Invariant: a crash leaves what was durable and nothing else; a lost volume leaves nothing.
 
@@ -7,54 +7,91 @@ use std::{
     sync::Arc,
 };
 
+use bytes::Bytes;
+
 use super::Ms;
-use crate::{room::RoomKey, slot::Found, slot::Scanned, wire::message::Frame};
+use crate::{
+    room::RoomKey,
+    slot::{Found, Scanned, StoredSlot},
+    wire::message::Frame,
+};
 
 /// Group commit.
 const COMMIT: Ms = 50;
 /// Frames of one page of a scan.
 const PAGE: usize = 64;
+/// Queued writes at which replicas must stop acknowledging. The driver refuses publishes from half of it on.
+pub(super) const QUEUE_LIMIT: usize = 1_024;
+/// Queued writes that no node may ever have: the limit, and what is on its way when it is reached.
+pub(super) const QUEUE_MAX: usize = QUEUE_LIMIT * 3 / 2;
 
-type Slots = BTreeMap<u16, Vec<Arc<Frame>>>;
+#[derive(Clone, Default)]
+struct Content {
+    frames: BTreeMap<u16, BTreeMap<u64, Arc<Frame>>>,
+    markers: BTreeMap<u16, Bytes>,
+    heads: BTreeMap<u16, u64>,
+}
 
+/// One write.
 #[derive(Clone)]
-enum Written {
+pub(super) enum Write {
     Frame(Arc<Frame>),
+    Marker(u16, Bytes),
     Forget(u16),
 }
 
-/// See the module.
+impl Content {
+    fn apply(&mut self, write: Write) {
+        match write {
+            Write::Frame(frame) => {
+                let head = self.heads.entry(frame.slot).or_default();
+                *head = frame.n.max(*head);
+                self.frames.entry(frame.slot).or_default().insert(frame.n, frame);
+            }
+            Write::Marker(slot, marker) => drop(self.markers.insert(slot, marker)),
+            Write::Forget(slot) => drop((self.frames.remove(&slot), self.markers.remove(&slot))),
+        }
+    }
+}
+
+/// The volume and the queue in front of it.
 #[derive(Default)]
 pub(super) struct Store {
     /// What reads see.
-    now: Slots,
+    now: Content,
     /// What a crash leaves.
-    durable: Slots,
-    waiting: VecDeque<(Ms, Written)>,
+    durable: Content,
+    /// Each with the earliest time at which it is durable.
+    waiting: VecDeque<(Ms, Write)>,
+    accepted: u64,
     /// Nothing becomes durable before that, and reading takes long.
     slow_until: Ms,
-}
-
-fn write(slots: &mut Slots, what: Written) {
-    match what {
-        Written::Frame(frame) => slots.entry(frame.slot).or_default().push(frame),
-        Written::Forget(slot) => drop(slots.remove(&slot)),
-    }
+    /// The time that writing one frame takes.
+    pub(super) frame_cost: Ms,
+    /// What the last graceful shutdown saved, until the next start.
+    pub(super) saved: BTreeMap<u16, Bytes>,
 }
 
 impl Store {
-    pub(super) fn append(&mut self, frame: Arc<Frame>, now: Ms) {
-        self.put(Written::Frame(frame), now);
+    pub(super) fn write(&mut self, write: Write, now: Ms) {
+        self.now.apply(write.clone());
+        let cost = if matches!(write, Write::Frame(_)) { self.frame_cost } else { 0 };
+        let after = self.waiting.back().map_or(0, |(due, _)| *due);
+        self.waiting.push_back(((now + COMMIT).max(after + cost), write));
+        self.accepted += 1;
     }
 
-    pub(super) fn forget(&mut self, slot: u16, now: Ms) {
-        self.put(Written::Forget(slot), now);
+    /// The number of writes so far, for `has_confirmed`.
+    pub(super) fn accepted(&self) -> u64 {
+        self.accepted
     }
 
-    fn put(&mut self, what: Written, now: Ms) {
-        self.commit(now);
-        write(&mut self.now, what.clone());
-        self.waiting.push_back((now, what));
+    pub(super) fn has_confirmed(&self, accepted: u64) -> bool {
+        self.accepted - self.waiting.len() as u64 >= accepted
+    }
+
+    pub(super) fn queued(&self) -> usize {
+        self.waiting.len()
     }
 
     pub(super) fn slow_down(&mut self, until: Ms) {
@@ -65,13 +102,11 @@ impl Store {
         now < self.slow_until
     }
 
-    fn commit(&mut self, now: Ms) {
-        if self.is_slow(now) {
-            return;
-        }
-        while self.waiting.front().is_some_and(|(at, _)| at + COMMIT <= now) {
-            if let Some((_, what)) = self.waiting.pop_front() {
-                write(&mut self.durable, what);
+    /// Makes durable what is due.
+    pub(super) fn commit(&mut self, now: Ms) {
+        while !self.is_slow(now) && self.waiting.front().is_some_and(|(due, _)| *due <= now) {
+            if let Some((_, write)) = self.waiting.pop_front() {
+                self.durable.apply(write);
             }
         }
     }
@@ -80,44 +115,66 @@ impl Store {
     pub(super) fn crash(&mut self, all: bool, now: Ms) {
         self.commit(now);
         if all {
-            self.durable.clear();
+            (self.durable, self.saved) = Default::default();
         }
         self.waiting.clear();
         self.now = self.durable.clone();
     }
 
-    /// A clean stop.
+    /// A graceful shutdown.
     pub(super) fn close(&mut self) {
         self.commit(Ms::MAX);
     }
 
-    /// The highest number of each slot.
+    /// The highest offset that each slot ever had.
     pub(super) fn heads(&self) -> BTreeMap<u16, u64> {
-        let head = |frames: &Vec<Arc<Frame>>| frames.iter().map(|frame| frame.n).max().unwrap_or(0);
-        self.now.iter().map(|(slot, frames)| (*slot, head(frames))).collect()
+        self.now.heads.clone()
     }
 
-    /// The frames of a slot, in the order of writing.
+    /// What a starting process finds.
+    pub(super) fn open(&mut self) -> BTreeMap<u16, StoredSlot> {
+        let mut stored: BTreeMap<u16, StoredSlot> = BTreeMap::new();
+        for (slot, frames) in &self.now.frames {
+            stored.entry(*slot).or_default().last = frames.keys().next_back().copied().unwrap_or(0);
+        }
+        for (slot, marker) in &self.now.markers {
+            stored.entry(*slot).or_default().marker = Some(marker.clone());
+        }
+        for (slot, saved) in std::mem::take(&mut self.saved) {
+            stored.entry(slot).or_default().saved = Some(saved);
+        }
+        stored
+    }
+
+    /// The frames of a slot, in order of their offsets.
     pub(super) fn of(&self, slot: u16) -> impl Iterator<Item = &Arc<Frame>> {
-        self.now.get(&slot).into_iter().flatten()
+        self.now.frames.get(&slot).into_iter().flat_map(BTreeMap::values)
     }
 
-    /// As `Output::Read` asks. Of two frames with one number the later one counts.
+    /// The frames that are readable now and would survive a crash.
+    pub(super) fn safe_frames(&self) -> impl Iterator<Item = &Arc<Frame>> {
+        let is_readable =
+            |frame: &&Arc<Frame>| self.now.frames.get(&frame.slot).is_some_and(|now| now.contains_key(&frame.n));
+        self.durable.frames.values().flat_map(BTreeMap::values).filter(is_readable)
+    }
+
+    /// Serves `Output::Read`.
     pub(super) fn read(&self, room: &RoomKey, after: u64, upto: u64, count: u32, newest: bool) -> Found {
-        let asked = self.of(room.slot()).filter(|frame| frame.room == *room && frame.n > after && frame.n <= upto);
-        let by_n: BTreeMap<u64, &Arc<Frame>> = asked.map(|frame| (frame.n, frame)).collect();
-        let take = by_n.len().min(count as usize);
-        let skip = if newest { by_n.len() - take } else { 0 };
-        let frames = by_n.values().skip(skip).take(take).map(|frame| Arc::clone(frame)).collect();
-        Found { frames, more: take < by_n.len() }
+        let in_range = |frame: &&Arc<Frame>| frame.room == *room && frame.n > after && frame.n <= upto;
+        let all: Vec<&Arc<Frame>> = self.of(room.slot()).filter(in_range).collect();
+        let take = all.len().min(count as usize);
+        let skip = if newest { all.len() - take } else { 0 };
+        Found {
+            frames: all.iter().skip(skip).take(take).map(|frame| Arc::clone(frame)).collect(),
+            more: take < all.len(),
+        }
     }
 
-    /// As `Output::Scan` asks.
+    /// Serves `Output::Scan`.
     pub(super) fn scan(&self, slot: u16, after: u64) -> Scanned {
-        let all: &[Arc<Frame>] = self.now.get(&slot).map_or(&[], Vec::as_slice);
-        let from = usize::try_from(after).unwrap_or(usize::MAX).min(all.len());
-        let to = all.len().min(from + PAGE);
-        let next = if to < all.len() { to as u64 } else { 0 };
-        Scanned { frames: all[from..to].to_vec(), next }
+        let mut rest = self.of(slot).filter(|frame| frame.n > after);
+        let frames: Vec<Arc<Frame>> = rest.by_ref().take(PAGE).cloned().collect();
+        let next = rest.next().and(frames.last()).map_or(0, |last| last.n);
+        Scanned { frames, next }
     }
 }

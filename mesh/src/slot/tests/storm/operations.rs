@@ -1,0 +1,191 @@
+//! What an operator does to a cluster with much history and slow stores, each step when the cluster reports that it is safe.
+//!
+//! Invariant, checked whenever the cluster becomes safe: all the history from before is durable on two running nodes.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use super::{Key, Ms, Storm, rest::HEALS_WITHIN};
+
+/// The time that a slow store needs for one frame.
+const FRAME_COST: Ms = 10;
+/// How long slow stores may need until the cluster is at rest.
+const COPIES_WITHIN: Ms = 300_000;
+
+/// The history that must survive, and what the cluster last reported.
+#[derive(Default)]
+pub(super) struct Archive {
+    keys: BTreeSet<Key>,
+    was_safe: bool,
+}
+
+impl Storm {
+    /// Whether the nodes report that any one of them may be lost, as `starling status` does.
+    fn is_safe(&self) -> bool {
+        let census = self.census();
+        let serving = self.nodes.iter().filter(|node| node.takes_clients()).count();
+        serving >= 3 && census.single_copy + census.replica_syncing == 0 && self.is_agreed()
+    }
+
+    /// Checks the invariant.
+    pub(super) fn look_at_archive(&mut self) {
+        if self.archive.keys.is_empty() {
+            return;
+        }
+        let safe = self.is_safe();
+        if std::mem::replace(&mut self.archive.was_safe, safe) || !safe {
+            return;
+        }
+        let mut copies: BTreeMap<Key, usize> = BTreeMap::new();
+        for node in self.nodes.iter_mut().filter(|node| node.is_up()) {
+            node.store.commit(self.now);
+            for key in node.store.safe_frames().filter_map(|frame| Key::decode(&frame.payload)) {
+                *copies.entry(key).or_default() += 1;
+            }
+        }
+        let at_risk = self.archive.keys.iter().filter(|key| copies.get(key).is_none_or(|copies| *copies < 2)).count();
+        if at_risk > 0 {
+            self.judge
+                .blame(format!("the cluster reports that it is safe, and {at_risk} messages are not on two disks"));
+        }
+        self.count("safe again");
+    }
+
+    /// Publishes much history, then slows the publishers and the stores down.
+    fn fill(&mut self) -> Option<()> {
+        self.pass(20_000).then_some(())?;
+        self.publishers.iter_mut().for_each(|publisher| publisher.every = 1_000);
+        self.archive.keys =
+            self.judge.fates.iter().filter(|(_, fate)| fate.ok.is_some()).map(|(key, _)| *key).collect();
+        self.pass(1_000).then_some(())?;
+        self.nodes.iter_mut().for_each(|node| node.store.frame_cost = FRAME_COST);
+        Some(())
+    }
+
+    fn wait_until(&mut self, what: &str, holds: impl Fn(&Storm) -> bool) -> Option<()> {
+        let since = self.now;
+        while !holds(self) {
+            self.pass(100).then_some(())?;
+            if self.now > since + COPIES_WITHIN {
+                self.judge.blame(format!("stuck: waited in vain until {what}"));
+                return None;
+            }
+        }
+        Some(())
+    }
+
+    fn wait_until_safe(&mut self) -> Option<()> {
+        self.pass(200).then_some(())?;
+        self.wait_until("the cluster is safe", Storm::is_safe)
+    }
+
+    /// Each node in turn is killed and returns with an empty disk.
+    fn replace_each_disk(&mut self) -> Option<()> {
+        for at in 0..3 {
+            self.wait_until_safe()?;
+            let away = 200 + self.rng.below(4_000);
+            self.crash(at, away, true);
+            self.pass(away).then_some(())?;
+        }
+        self.come_to_rest(COPIES_WITHIN).map(drop)
+    }
+
+    /// The nodes get SIGTERM within `skew` of each other, and `starting` nodes start when all have exited.
+    fn stop_and_start(&mut self, skew: Ms, starting: usize) -> Option<()> {
+        // The last nodes of a cluster commit with one copy.
+        self.full = false;
+        for at in 0..self.plan.begins_with {
+            self.drain(at, Ms::MAX);
+            let wait = self.rng.below(skew + 1);
+            self.pass(wait).then_some(())?;
+        }
+        self.wait_until("all nodes have exited", |storm| storm.alive().is_empty())?;
+        self.plan.ends_with = starting;
+        for at in 0..starting {
+            self.start(at);
+            let wait = self.rng.below(400);
+            self.pass(wait).then_some(())?;
+        }
+        Some(())
+    }
+
+    pub(super) fn replace_disks(&mut self) -> Option<()> {
+        self.fill()?;
+        self.replace_each_disk()
+    }
+
+    /// No client uses any room between the cold start and the replacement of all disks.
+    pub(super) fn replace_disks_after_full_stop(&mut self) -> Option<()> {
+        self.fill()?;
+        self.publishing = false;
+        self.come_to_rest(HEALS_WITHIN)?;
+        self.stop_and_start(0, 3)?;
+        self.replace_each_disk()
+    }
+
+    /// All nodes stop under load, at once or one after the other, and three to five start.
+    pub(super) fn full_stop(&mut self) -> Option<()> {
+        self.some_moment().then_some(())?;
+        let skew = [0, 400, 3_000, 9_000][usize::try_from(self.rng.below(4)).unwrap()];
+        let starting = 3 + usize::try_from(self.rng.below(3)).unwrap();
+        self.stop_and_start(skew, starting)?;
+        self.pass(10_000).then_some(())
+    }
+
+    /// Two of five nodes get SIGTERM at once and never return.
+    pub(super) fn shrink(&mut self) -> Option<()> {
+        self.fill()?;
+        self.plan.ends_with = 3;
+        let since = self.now;
+        self.drain(3, Ms::MAX);
+        self.drain(4, Ms::MAX);
+        self.wait_until("two nodes have exited", |storm| storm.alive().len() == 3)?;
+        self.counts.insert("longest drain, ms", self.now - since);
+        self.come_to_rest(COPIES_WITHIN).map(drop)
+    }
+
+    /// A node returns with its disk after a crash or a graceful shutdown, and must write little more than it missed.
+    pub(super) fn catch_up(&mut self) -> Option<()> {
+        self.fill()?;
+        let at = usize::try_from(self.rng.below(3)).unwrap();
+        if self.rng.below(2) == 0 {
+            self.crash(at, Ms::MAX, false);
+        } else {
+            self.drain(at, Ms::MAX);
+        }
+        self.wait_until("the node has exited", |storm| !storm.nodes[at].is_up())?;
+        let away = self.rng.below(8_000);
+        self.pass(away).then_some(())?;
+        let store = &self.nodes[at].store;
+        let had: BTreeSet<(u16, u64)> = store.safe_frames().map(|frame| (frame.slot, frame.n)).collect();
+        self.start(at);
+        self.come_to_rest(COPIES_WITHIN)?;
+        let written = self.nodes[at].holds.iter().flat_map(|(slot, places)| places.iter().map(|(_, n)| (*slot, *n)));
+        let again = written.filter(|place| had.contains(place)).count();
+        if again > 0 || had.len() < self.archive.keys.len() / 4 {
+            self.judge.blame(format!("node {at} returned with {} frames and fetched {again} of them again", had.len()));
+        }
+        Some(())
+    }
+
+    /// One store takes no writes for long, or loses its content while its node runs.
+    pub(super) fn break_store(&mut self) -> Option<()> {
+        self.fill()?;
+        let at = usize::try_from(self.rng.below(3)).unwrap();
+        if self.rng.below(2) == 0 {
+            self.nodes[at].store.slow_down(self.now + 120_000);
+            self.set_storage(at, false);
+            self.pass(120_000).then_some(())?;
+            let census = self.nodes[at].slots.as_ref()?.census();
+            if census.owned + census.replica_in_sync + census.replica_syncing > 0 {
+                self.judge.blame(format!("node {at} has had a failed store for two minutes and still has {census:?}"));
+            }
+            self.set_storage(at, true);
+        } else {
+            self.nodes[at].store.crash(true, self.now);
+            self.nodes[at].slots.as_mut()?.handle_store_loss();
+            self.perform(at);
+        }
+        self.pass(1_000).then_some(())?;
+        self.come_to_rest(COPIES_WITHIN).map(drop)
+    }
+}

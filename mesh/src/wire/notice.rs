@@ -1,0 +1,103 @@
+//! Notices about a node's store: whether it works, what it holds of slots without an owner, and backfill progress.
+//!
+//! Layout: `kind u8 (0x26) | bincode`. Version 0.1 skips this kind and never sends it, so a notice also shows that its sender
+//! serves incremental backfill.
+
+use bincode::{BorrowDecode, Encode};
+use bytes::Bytes;
+
+use super::{
+    message::{DecodeError, config, decode_whole},
+    triple::Term,
+};
+
+/// First byte of a notice.
+pub(super) const KIND_NOTICE: u8 = 0x26;
+
+/// One notice.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Encode, BorrowDecode)]
+pub(crate) enum Notice {
+    /// The state of the sender's store. Sent on every new link, on every change, and repeatedly while the store has failed.
+    Store { failed: bool },
+    /// To a draining node: the sender's backfill has advanced since the last such notice.
+    Progress,
+    /// What the sender has of a slot that has no owner. Repeated until the slot has one.
+    Holding { slot: u16, holding: Holding },
+}
+
+/// What one node has of a slot without an owner.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Encode, BorrowDecode)]
+pub(crate) struct Holding {
+    /// The highest offset on its disk; 0 = the disk has no message of the slot.
+    pub(crate) last: u64,
+    /// The disk has no holes below `last`.
+    pub(crate) complete: bool,
+    /// Its part in the slot when it last shut down gracefully.
+    pub(crate) stopped: Option<Stopped>,
+}
+
+/// The term and vote of a process at its graceful shutdown.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Encode, BorrowDecode)]
+pub(crate) struct Stopped {
+    /// The generation of that process.
+    pub(crate) generation: u64,
+    /// The last term it entered.
+    pub(crate) term: Term,
+    /// The highest term number it entered or voted for.
+    pub(crate) highest: u32,
+    /// As the replica, it asked the witness to take over.
+    pub(crate) deserted: bool,
+    /// It was the owner or a replica with the whole log, and saved the slot's state.
+    pub(crate) resumable: bool,
+}
+
+impl Notice {
+    pub(crate) fn is(bytes: &[u8]) -> bool {
+        bytes.first() == Some(&KIND_NOTICE)
+    }
+
+    pub(crate) fn encode(&self) -> Bytes {
+        bincode::encode_to_vec((KIND_NOTICE, self), config()).unwrap_or_default().into()
+    }
+
+    /// Decodes bytes for which [`Notice::is`] holds.
+    pub(crate) fn decode(bytes: &[u8]) -> Result<Notice, DecodeError> {
+        decode_whole(bytes.get(1..).ok_or(DecodeError::Truncated)?)
+    }
+}
+
+impl Stopped {
+    pub(crate) fn encode(&self) -> Vec<u8> {
+        bincode::encode_to_vec(self, config()).unwrap_or_default()
+    }
+
+    pub(crate) fn decode(bytes: &[u8]) -> Result<Stopped, DecodeError> {
+        decode_whole(bytes)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::wire::{address::Address, message::LaneMessage};
+
+    #[test]
+    fn notices_have_fixed_bytes_and_reach_the_right_shards() {
+        let holding = Holding { last: 9, complete: true, stopped: None };
+        let cases: [(Notice, &[u8], Address); 3] = [
+            (Notice::Store { failed: true }, &[0x26, 0, 1], Address::Everybody),
+            (Notice::Progress, &[0x26, 1], Address::Everybody),
+            (Notice::Holding { slot: 7, holding }, &[0x26, 2, 7, 9, 1, 0], Address::Slot(7)),
+        ];
+        for (notice, bytes, address) in cases {
+            assert_eq!(notice.encode(), bytes);
+            assert_eq!(Notice::decode(bytes), Ok(notice));
+            assert_eq!(Address::peek(&notice.encode()), Ok(address));
+        }
+    }
+
+    #[test]
+    fn the_decoder_of_wire_1_skips_a_notice() {
+        assert!(LaneMessage::decode(&Notice::Progress.encode()).unwrap_err().is_newer());
+    }
+}
