@@ -1,8 +1,9 @@
 //! A node from start to stop, in order: store, mesh, shards, admin port; and the reverse.
 //!
 //! Invariants: whatever can fail at the start fails before a client is served, with one sentence that says what; a stop
-//! begins with readiness, ends with the store, and takes a bounded time; the last thing written is the clean marker.
+//! begins with readiness and ends with the store; the last thing written is the clean marker.
 
+mod handover;
 mod leave;
 mod start;
 
@@ -13,6 +14,7 @@ use std::{
 };
 
 use anyhow::Context as _;
+use mesh::RunError;
 use persistence::AppendError;
 use tokio::{
     signal::unix::{Signal, SignalKind, signal},
@@ -69,25 +71,45 @@ pub fn serve_with(config: impl Into<Loaded>, handler: impl Handler) -> anyhow::R
     let Loaded { config, origins, sources, .. } = config.into();
     let set_filter = start::log(&config.log)?;
     preflight::descriptors(&config, &origins)?;
-    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
-    runtime.block_on(run(config, Arc::new(handler), sources, set_filter))
+    let (handler, mut earlier): (Arc<dyn Handler>, u64) = (Arc::new(handler), 0);
+    loop {
+        // Each attempt has its own runtime, so that its connections end with it.
+        let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
+        let result =
+            runtime.block_on(run(config.clone(), handler.clone(), sources.clone(), set_filter.clone(), earlier));
+        match result.as_ref().err().and_then(anyhow::Error::downcast_ref) {
+            Some(behind @ GenerationBehind(later)) if *later > earlier => {
+                tracing::warn!("{behind}; starting again with a higher generation");
+                earlier = *later;
+            }
+            Some(_) | None => return result,
+        }
+    }
 }
 
+/// The cluster remembers this generation of the node, which is later than that of this process: a clock ran ahead, and the disk
+/// that knew of it was replaced. The node can start again above it. If that process is in fact running, the cluster then refuses
+/// this one as a duplicate.
+#[derive(Debug, thiserror::Error)]
+#[error("the cluster remembers a later generation of this node: {0}")]
+struct GenerationBehind(u64);
+
+/// Runs the node with a generation above `earlier`.
 async fn run(
     config: Config,
     handler: Arc<dyn Handler>,
     sources: Option<Sources>,
     set_filter: SetFilter,
+    earlier: u64,
 ) -> anyhow::Result<()> {
     // A write beyond a file-size limit must be an error the store sees, not the end of the process.
     let _file_size_signal = signal(SignalKind::from_raw(start::SIGXFSZ))?;
     let terminate = signal(SignalKind::terminate())?;
     let interrupt = signal(SignalKind::interrupt())?;
     let hangup = signal(SignalKind::hangup())?;
-    let Begun { node, admin, keys } = start::begin(config, handler).await?;
+    let Begun { node, admin, keys } = start::begin(config, handler, earlier).await?;
     let context = node.context.clone();
     let configuration = Configuration::new(&context, sources, set_filter);
-    context.handler.on_start(&handler::Node::new(context.clone()));
     // The admin port answers from before the first client until after the last: that is when somebody looks.
     tokio::select! {
         result = live(node) => result,
@@ -117,6 +139,7 @@ async fn live(node: Node) -> anyhow::Result<()> {
         () = context.departure.reaches(Urgency::Paced) => {}
         () = node.ended.cancelled() => return given_up(&context, node),
     }
+    context.handler.on_start(&handler::Node::new(context.clone()));
     auth::issuer::first_keys(&context).await;
     let Serving { shards, mesh, bridge, end, ended } = start::serve_clients(node)?;
     tokio::select! {
@@ -129,7 +152,9 @@ async fn live(node: Node) -> anyhow::Result<()> {
 /// The mesh ended before a client was served: another process is this node, for one.
 fn given_up(context: &Context, node: Node) -> anyhow::Result<()> {
     let closed = context.store.close().context("the store was not closed cleanly");
-    node.mesh.map_or(Ok(()), join_mesh).and(closed)
+    let ended = node.mesh.map_or(Ok(()), join_mesh);
+    let later = ended.as_ref().err().and_then(|error| error.downcast_ref::<RunError>()?.later_generation());
+    later.map_or(ended, |later| Err(GenerationBehind(later).into())).and(closed)
 }
 
 /// Asks for a stop at the first signal, and for a quicker one at each that follows. Never returns.
@@ -206,7 +231,7 @@ async fn stop(
     mesh: Option<JoinHandle<anyhow::Result<()>>>,
     bridge: Option<JoinHandle<()>>,
 ) -> anyhow::Result<()> {
-    leave::leave(context).await;
+    let handed_over = leave::leave(context).await;
     end.shards.cancel();
     let kept = join_shards(shards);
     end.bridge.cancel();
@@ -228,7 +253,7 @@ async fn stop(
     };
     leave::write_out(context).await;
     let closed = context.store.close().context("the store was not closed cleanly");
-    stored.and(closed).and(left)?;
+    stored.and(closed).and(left).and(handed_over)?;
     tracing::info!("stopped");
     Ok(())
 }
@@ -253,8 +278,7 @@ fn join_mesh(thread: JoinHandle<anyhow::Result<()>>) -> anyhow::Result<()> {
 
 /// Writes down where every slot stands. The store's queue may be full for a commit or two.
 async fn keep(context: &Context, kept: Kept) -> anyhow::Result<()> {
-    for (slot, resume) in kept {
-        let value = resume.encode();
+    for (slot, value) in kept {
         let mut attempts = 0;
         while let Err(error) = context.store.put_meta(slot, value.clone()) {
             attempts += 1;

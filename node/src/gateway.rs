@@ -11,7 +11,7 @@
 
 use std::{
     cmp::Reverse,
-    collections::{BTreeMap, BinaryHeap, HashMap},
+    collections::{BinaryHeap, HashMap},
     rc::Rc,
     sync::Arc,
     time::Instant,
@@ -22,7 +22,7 @@ use bytestring::ByteString;
 use mesh::{
     NodeId,
     room::RoomKey,
-    slot::{Census, Resume, Slots, Stamp, Want},
+    slot::{Handover, Slots, Stamp, Want},
 };
 use persistence::Record;
 use protocol::sid::Sid;
@@ -262,8 +262,10 @@ pub(crate) struct Gateway {
     outward: Vec<Outward>,
     tasks: Vec<Task>,
     shedding: shed::Shedding,
-    /// Who wants to know what became of the slots.
-    census_asked: Vec<oneshot::Sender<Census>>,
+    /// Pending requests for the state of the handover.
+    handover_replies: Vec<oneshot::Sender<Handover>>,
+    /// The last value of `Store::losses` that the slots were notified of.
+    store_losses: u64,
     tally: Tally,
     started: Instant,
     /// When the last turn was.
@@ -317,7 +319,8 @@ impl Gateway {
             outward: Vec::new(),
             tasks: Vec::new(),
             shedding: shed::Shedding::default(),
-            census_asked: Vec::new(),
+            handover_replies: Vec::new(),
+            store_losses: 0,
             tally: Tally::default(),
             started: clock::now(),
             turned: clock::now(),
@@ -325,11 +328,6 @@ impl Gateway {
             relieved: None,
             late: false,
         }
-    }
-
-    /// What a clean stop has to keep of this shard's slots.
-    pub(crate) fn to_resume(&self) -> BTreeMap<u16, Resume> {
-        self.slots.to_resume()
     }
 
     /// A question was answered.

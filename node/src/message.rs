@@ -10,7 +10,7 @@ use bytestring::ByteString;
 use mesh::{
     NodeId, Responder, View,
     room::RoomKey,
-    slot::{Answer, Ask, Census, Change, Found, Member, Publish, Scanned, Stamp, Want},
+    slot::{Answer, Ask, Change, Found, Handover, Member, Publish, Scanned, Stamp, Want},
     wire::{direct::Direct, message::Frame, request::Seats, sockets::Done},
 };
 use protocol::{engine::session::CloseReason, sid::Sid, socketio::Args};
@@ -105,8 +105,10 @@ pub(crate) enum Message {
     Read { read: u64, found: Option<Found> },
     /// The store's answer about all that it holds of a slot.
     Scanned { scan: u64, scanned: Option<Scanned> },
-    /// Say what this node is to how many of this shard's slots, when all that was decided until then has left.
-    Census { reply: oneshot::Sender<Census> },
+    /// The store's reply to `Effect::Confirm`.
+    Confirmed { slot: u16, id: u64, durable: bool },
+    /// Requests what this shard still has to hand over; the reply follows all pending output.
+    Handover { reply: oneshot::Sender<Handover> },
     /// Say what this node knows of the seats of a slot.
     Seats { slot: u16, reply: oneshot::Sender<Seats> },
     /// Tell so many connections to leave.
@@ -160,7 +162,8 @@ impl Weigh for Message {
             | Message::View(_)
             | Message::LinkUp { .. }
             | Message::LinkDown(_)
-            | Message::Census { .. }
+            | Message::Confirmed { .. }
+            | Message::Handover { .. }
             | Message::Seats { .. }
             | Message::Shed { .. } => 0,
         };

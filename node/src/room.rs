@@ -265,7 +265,8 @@ impl Rooms {
             if stream.members().next().is_none() {
                 continue;
             }
-            let json = if form.positions {
+            // A notice such as `room:gap` is neither ordered nor volatile, and has no position.
+            let json = if form.positions && (saying.at.is_some() || saying.volatile) {
                 // As one: whoever gets the notice gets the event right behind it.
                 positioned.get_or_insert_with(|| [&position(&room.key), payload].map(|part| &part[..]).concat().into())
             } else {

@@ -15,7 +15,7 @@ use std::{
 };
 
 use bytes::Bytes;
-use mesh::slot::{Resume, Slots};
+use mesh::slot::Slots;
 use tokio::{
     task::{LocalSet, yield_now},
     time::{Instant as Deadline, sleep_until, timeout},
@@ -57,8 +57,8 @@ pub(crate) struct Start {
     pub(crate) missing: Arc<AtomicUsize>,
 }
 
-/// Slots by number, as a clean stop left them.
-pub(crate) type Kept = BTreeMap<u16, Resume>;
+/// The encoded state of each slot at a graceful shutdown.
+pub(crate) type Kept = BTreeMap<u16, Bytes>;
 
 /// Runs a shard on this thread until `Start::end` is cancelled; what a clean stop keeps of its slots.
 ///
@@ -77,12 +77,14 @@ async fn serve(start: Start) -> std::io::Result<Kept> {
     let shard = Shard::new(number, context, slots, end);
     shard.spawn(read_mailbox(shard.clone(), inbox));
     shard.spawn(server::accept(shard.clone(), listener));
+    // The first turn counts the slots on disk, so a node that is ready never reports that it has none.
+    shard.turn(clock::now()).into_iter().for_each(|task| self::start(&shard, task));
     if missing.fetch_sub(1, Ordering::AcqRel) == 1 {
         shard.context().health.set(Fact::Listening, true);
     }
     turns(&shard).await;
     let _ = timeout(END_PATIENCE, shard.tasks_ended()).await;
-    Ok(shard.with(|gateway| gateway.to_resume()))
+    Ok(shard.with(|gateway| gateway.save_slots()))
 }
 
 /// Ends turn after turn. Cancel safe: a turn has no await inside.

@@ -3,25 +3,21 @@
 //! Order: readiness off and the leave announced, the delay, no new sessions, connections told to leave at a pace, requests
 //! for sessions of other nodes brought to their end, slots waited for.
 //!
-//! Invariants: everything has an end in time, whatever clients and other nodes do, and a more urgent order shortens what
-//! goes on; slots go from the moment the others know that this node drains, so most are gone when the last connection is;
-//! what is left then is waited for and said; one line of the log a second says how far it is.
+//! Invariants: every step but the handover of slots (`handover`) has a fixed time limit, and a more urgent order shortens the running
+//! step; slots move from the moment the other nodes see the drain, so most are gone when the last connection is; the log gets one
+//! line of progress per second.
 
-use std::{cell::Cell, time::Duration};
+use std::{cell::Cell, convert::Infallible, time::Duration};
 
-use mesh::slot::Census;
 use protocol::engine::session::CloseReason;
-use tokio::{
-    sync::oneshot,
-    time::{Instant, MissedTickBehavior, interval_at, sleep, sleep_until, timeout},
-};
+use tokio::time::{Instant, MissedTickBehavior, interval_at, sleep, sleep_until, timeout};
 
+use super::handover::{self, Wait, has_heirs};
 use crate::{
     api::{DrainState, Fact},
     clock,
     context::Context,
     departure::Urgency,
-    message::Message,
     pace::Pace,
     shedder::Shedder,
 };
@@ -38,16 +34,24 @@ const STORE_MAX: Duration = Duration::from_secs(5);
 const STEP: Duration = Duration::from_millis(50);
 const LOG_PAUSE: Duration = Duration::from_secs(1);
 
-/// Gives up connections and slots, and says how far it is.
-pub(super) async fn leave(context: &Context) {
-    let gone = Cell::new(None);
+/// Gives up connections and slots, and logs the progress.
+///
+/// # Errors
+/// The node stops waiting while it has the only copy of some history, or `drain.grace` runs out.
+pub(super) async fn leave(context: &Context) -> anyhow::Result<()> {
+    let (gone, wait) = (Cell::new(None), Wait::begin(context));
     telling(context, &gone, async {
         announce(context).await;
         close_connections(context).await;
         end_requests(context).await;
-        hand_over(context, &gone).await;
+        context.departure.note(|report| report.state = DrainState::HandingOver);
+        if wait.until_handed_over(context).await? {
+            note_gone(&gone, Some(0));
+            settle(context, &gone).await;
+        }
+        Ok(())
     })
-    .await;
+    .await
 }
 
 /// Waits until what was acknowledged is on its way to the disk, as long as that may take.
@@ -70,15 +74,15 @@ pub(super) async fn write_out(context: &Context) {
 }
 
 /// Does it, with a line of the log every second.
-async fn telling(context: &Context, gone: &Cell<Option<Instant>>, work: impl Future<Output = ()>) {
+async fn telling<T>(context: &Context, gone: &Cell<Option<Instant>>, work: impl Future<Output = T>) -> T {
     tokio::select! {
         biased;
-        () = work => {}
-        () = say(context, gone) => {}
+        outcome = work => outcome,
+        never = say(context, gone) => match never {},
     }
 }
 
-async fn say(context: &Context, gone: &Cell<Option<Instant>>) {
+async fn say(context: &Context, gone: &Cell<Option<Instant>>) -> Infallible {
     let mut second = interval_at(Instant::now() + LOG_PAUSE, LOG_PAUSE);
     second.set_missed_tick_behavior(MissedTickBehavior::Delay);
     let mut told = context.departure.told();
@@ -86,7 +90,7 @@ async fn say(context: &Context, gone: &Cell<Option<Instant>>) {
         second.tick().await;
         let before = std::mem::replace(&mut told, context.departure.told());
         let remaining = remaining(context);
-        let slots = timeout(LOG_PAUSE / 2, census(context)).await.ok().map(held);
+        let slots = timeout(LOG_PAUSE / 2, handover::state(context)).await.ok().map(|handover| handover.held);
         note_gone(gone, slots);
         context.departure.note(|report| {
             (report.remaining, report.rate, report.slots) = (remaining as u64, (told - before) as u64, slots);
@@ -190,40 +194,6 @@ fn remaining(context: &Context) -> usize {
     remaining
 }
 
-/// Waits until other nodes have every slot that this one owns or holds a copy of, if there are others.
-async fn hand_over(context: &Context, gone: &Cell<Option<Instant>>) {
-    context.departure.note(|report| report.state = DrainState::HandingOver);
-    let mut last = Census::default();
-    let patience = context.settings().config.drain.handover;
-    let over = tokio::select! {
-        over = timeout(patience, handed_over(context, gone, &mut last)) => over.is_ok(),
-        () = context.departure.reaches(Urgency::Abandoned) => false,
-    };
-    if !over {
-        let (left, Census { owned, single_copy, .. }) = (held(last), last);
-        tracing::error!(
-            left,
-            owned,
-            single_copy,
-            "not all slots were handed over in time; their other copies take over"
-        );
-    }
-}
-
-async fn handed_over(context: &Context, gone: &Cell<Option<Instant>>, last: &mut Census) {
-    let begun = Instant::now();
-    while has_heirs(context) {
-        *last = census(context).await;
-        note_gone(gone, Some(held(*last)));
-        if held(*last) == 0 {
-            settle(context, gone).await;
-            tracing::info!(waited = ?begun.elapsed(), "all slots are with other nodes");
-            return;
-        }
-        sleep(STEP).await;
-    }
-}
-
 /// Notes since when no slot is left.
 fn note_gone(gone: &Cell<Option<Instant>>, held: Option<u32>) {
     match held {
@@ -238,37 +208,9 @@ async fn settle(context: &Context, gone: &Cell<Option<Instant>>) {
     if context.departure.told() > 0
         && let Some(gone) = gone.get()
     {
-        sleep_until(gone + PRESENCE_SETTLE).await;
+        tokio::select! {
+            () = sleep_until(gone + PRESENCE_SETTLE) => {}
+            () = context.departure.reaches(Urgency::Abandoned) => {}
+        }
     }
-}
-
-/// Slots whose frames this node has to have.
-fn held(census: Census) -> u32 {
-    census.owned + census.replica_in_sync + census.replica_syncing
-}
-
-/// Whether somebody could take a client or a slot.
-fn has_heirs(context: &Context) -> bool {
-    context.mesh.as_ref().is_some_and(|mesh| mesh.view().members.iter().any(|member| member.node != context.node))
-}
-
-/// What this node is to how many slots, all shards together. Never completes if a shard has ended.
-async fn census(context: &Context) -> Census {
-    let mut waiting = Vec::with_capacity(context.shards.len());
-    for shard in &context.shards {
-        let (reply, counted) = oneshot::channel();
-        shard.send(Message::Census { reply });
-        waiting.push(counted);
-    }
-    let mut sum = Census::default();
-    for counted in waiting {
-        let Census { owned, single_copy, replica_in_sync, replica_syncing, witness } =
-            counted.await.unwrap_or_default();
-        sum.owned += owned;
-        sum.single_copy += single_copy;
-        sum.replica_in_sync += replica_in_sync;
-        sum.replica_syncing += replica_syncing;
-        sum.witness += witness;
-    }
-    sum
 }

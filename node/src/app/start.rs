@@ -6,21 +6,19 @@
 mod layers;
 mod log;
 mod mesh_thread;
+mod slots;
 
 use std::{
-    collections::BTreeMap,
     net::SocketAddr,
     sync::{Arc, atomic::AtomicUsize},
     thread::{self, JoinHandle},
-    time::Duration,
 };
 
 use anyhow::Context as _;
 use arc_swap::ArcSwap;
-use mesh::{
-    ClusterKeys, Mesh, NodeId, SLOTS,
-    slot::{self, Resume, Slots},
-};
+#[cfg(test)]
+use mesh::slot::Slots;
+use mesh::{ClusterKeys, Mesh, NodeId};
 use persistence::{Kind, Opened};
 use socket2::{Domain, Socket, Type};
 use tokio_util::sync::CancellationToken;
@@ -40,10 +38,10 @@ use crate::{
     clock,
     cluster::Threads,
     cluster_key,
-    config::{Config, Minority, Store, StoreKind, TlsFiles},
+    config::{Config, Store, StoreKind, TlsFiles},
     context::{Context, STORE_QUEUE_BYTES},
     departure::Departure,
-    forgotten::{Forgotten, Past},
+    forgotten::Forgotten,
     forward::Carried,
     handler::Handler,
     mailbox::{self, mailbox},
@@ -107,10 +105,11 @@ pub(super) struct Serving {
 
 type Inboxes = Vec<mailbox::Receiver<Message>>;
 
-/// Opens the store, binds every listener and starts the mesh.
-pub(super) async fn begin(config: Config, handler: Arc<dyn Handler>) -> anyhow::Result<Begun> {
+/// Opens the store, binds every listener and starts the mesh, with a generation above `earlier`.
+pub(super) async fn begin(config: Config, handler: Arc<dyn Handler>, earlier: u64) -> anyhow::Result<Begun> {
     preflight::volume(&config)?;
-    let opened = open_store(&config)?;
+    let mut opened = open_store(&config)?;
+    opened.generation = opened.generation.max(earlier.saturating_add(1));
     preflight::claim_volume(&config);
     let listeners = listen(config.server.listen, config.server.shards)?;
     let admin = tokio::net::TcpListener::bind(config.server.admin_listen)
@@ -138,7 +137,7 @@ pub(super) fn serve_clients(node: Node) -> anyhow::Result<Serving> {
     for (number, (inbox, listener)) in inboxes.into_iter().zip(listeners).enumerate() {
         // `server.shards` is at most 64.
         let number = u8::try_from(number).unwrap_or(u8::MAX);
-        let slots = Slots::new(slots_config(&context, &opened, number)?);
+        let slots = slots::restore(&context, &opened, number)?;
         let (context, end, missing) = (context.clone(), end.shards.clone(), missing.clone());
         let start = run::Start { number, context, slots, inbox, listener, end, missing };
         let ended = ended.clone().drop_guard();
@@ -148,6 +147,8 @@ pub(super) fn serve_clients(node: Node) -> anyhow::Result<Serving> {
         })?);
     }
     let bridge = bridge::start(&context, outward, end.bridge.clone())?;
+    // The saved state of the slots may be large, and the shards have what they need of it.
+    drop(opened);
     announce(&context);
     Ok(Serving { shards, mesh, bridge, end, ended })
 }
@@ -185,7 +186,7 @@ pub(crate) fn parts_alone(
     let config = loaded.map_err(|problems| anyhow::anyhow!("{problems:?}"))?.config;
     let opened = open_store(&config)?;
     let (context, mut inboxes) = context(config, Arc::new(handler), &opened, (None, None), None)?;
-    let slots = Slots::new(slots_config(&context, &opened, 0)?);
+    let slots = slots::restore(&context, &opened, 0)?;
     Ok((context, slots, inboxes.remove(0)))
 }
 
@@ -334,46 +335,6 @@ fn forgotten(store: &Store) -> Forgotten {
         StoreKind::Sled => Forgotten::read(&store.dir),
         StoreKind::Memory => Forgotten::default(),
     }
-}
-
-fn slots_config(context: &Context, opened: &Opened, shard: u8) -> anyhow::Result<slot::Config> {
-    let shards = u8::try_from(context.shards.len()).unwrap_or(u8::MAX);
-    let mine = |slot: &u16| context.shard_of_slot(*slot) == shard;
-    // A clean stop of a node that was its own cluster proves that nobody stamped anything since.
-    let goes_on = opened.clean && context.mesh.is_none();
-    let resume = opened.meta.iter().filter(|(slot, _)| goes_on && mine(slot));
-    let resume = resume.filter_map(|(slot, meta)| Some((*slot, Resume::decode(meta.clone())?))).collect();
-    let mut seed = [0; 8];
-    getrandom::fill(&mut seed).context("the system has no randomness")?;
-    let settings = context.settings();
-    let (history, cluster) = (&settings.config.store.history, &settings.config.cluster);
-    let limits = slot::Limits {
-        history_size: u32::try_from(history.size).unwrap_or(u32::MAX),
-        history_ttl: history.ttl,
-        retention: Some(Arc::new(Past { live: context.live.clone(), forgotten: context.forgotten.clone() })),
-        cold: if cluster.seeds.is_empty() { Duration::ZERO } else { slot::Limits::default().cold },
-        ghost: cluster.presence_ghost,
-        needs_quorum: cluster.minority == Minority::ReadOnly,
-        ..slot::Limits::default()
-    };
-    Ok(slot::Config {
-        node: context.node,
-        generation: context.generation,
-        shard,
-        shards,
-        limits,
-        seed: u64::from_ne_bytes(seed),
-        resume,
-        started_ms: clock::wall_ms(),
-        heads: heads(opened).into_iter().filter(|(slot, _)| mine(slot)).collect(),
-    })
-}
-
-/// Where new lineages count on from. A disk that cannot be read yet may hold any number: then from the microseconds of the
-/// clock, which no slot's counter reaches, and which stay below 2^53 until the year 2255.
-fn heads(opened: &Opened) -> BTreeMap<u16, u64> {
-    let unknown = || (0..SLOTS).map(|slot| (slot, clock::wall_ms().saturating_mul(1_000))).collect();
-    opened.heads.clone().unwrap_or_else(unknown)
 }
 
 fn announce(context: &Context) {

@@ -31,11 +31,19 @@ pub(super) struct Counted {
     unsettled: Option<Instant>,
 }
 
+impl Counted {
+    /// Makes the next turn count: "safe to lose a node" must not outlive a change of the members.
+    pub(super) fn expire(&mut self) {
+        self.next = None;
+    }
+}
+
 impl Gateway {
     /// The members changed: slots may change hands.
     pub(super) fn handle_view(&mut self, view: &View, now: Instant, now_ms: u64) {
         self.slots.handle_view(view, now, now_ms);
         self.counted.unsettled = Some(now);
+        self.counted.expire();
     }
 
     /// Counts, if it is time to.

@@ -84,8 +84,9 @@ impl Gateway {
                 self.tally.reads += 1;
                 self.slots.handle_scanned(scan, scanned, now, now_ms);
             }
+            Message::Confirmed { slot, id, durable } => self.slots.handle_confirmed(slot, id, durable),
             Message::Seats { slot, reply: to } => reply(to, self.slots.seats(slot)),
-            Message::Census { reply } => self.census_asked.push(reply),
+            Message::Handover { reply } => self.handover_replies.push(reply),
             Message::Shed { count, reason, reply } => self.shed(count, reason, reply, now),
         }
     }
@@ -102,6 +103,7 @@ impl Gateway {
     fn handle_link_up(&mut self, node: mesh::NodeId, generation: u64, now: Instant, now_ms: u64) {
         self.slots.handle_generation(node, generation, now, now_ms);
         self.slots.handle_link_up(node, generation, now, now_ms);
+        self.counted.expire();
     }
 
     fn handle_link_down(&mut self, node: mesh::NodeId, now: Instant, now_ms: u64) {

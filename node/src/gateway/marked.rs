@@ -128,6 +128,7 @@ impl Said<'_> {
     /// With a notice if somebody asked for `positions`.
     fn new<'a>(room: &RoomKey, spoken: &'a Spoken, positions: Option<&Context>) -> Said<'a> {
         let at = spoken.at.map(|at| (place(room, at.lineage), at.n));
+        let positions = positions.filter(|_| spoken.at.is_some() || spoken.volatile);
         let notice = positions.and_then(|context| OpenEvent::of(&position(context, room, spoken.at)));
         Said { spoken, at, event: OpenEvent::of(&spoken.payload), notice }
     }

@@ -1,10 +1,11 @@
-//! What this shard gives to the store and asks it.
+//! This shard's writes to the store and its reads from it.
 //!
-//! Invariants: the store hears everything in the order of the slots' outputs: what a turn appended goes there before it is
-//! asked to read, to scan or to forget; it never waits for the store.
+//! Invariants: the store receives everything in the order of the slots' effects, so this turn's appends precede a read, a scan, a
+//! marker or a confirmation; the store never refuses an append, and the slots apply backpressure instead; nothing here waits.
 
 use std::sync::Arc;
 
+use bytes::Bytes;
 use mesh::{
     slot::{Found, Scanned},
     wire::message::{Frame, Refusal},
@@ -14,41 +15,40 @@ use persistence::{Cursor, Query, Record, Status};
 use super::Gateway;
 use crate::{clock, context::STORE_QUEUE_BYTES, message::Message, metrics::DropReason};
 
-/// Bytes of a slot's history in one part of its scan.
+/// Bytes of a slot's history in one page of its scan.
 const SCAN_BYTES_MAX: usize = 256 * 1024;
-/// Bytes given to the store at once.
-const APPEND_BYTES: usize = 1024 * 1024;
 
 impl Gateway {
-    /// Gives the store what was stamped since.
+    /// Passes the pending appends to the store.
     pub(super) fn keep(&mut self) {
         if self.appends.is_empty() {
             return;
         }
-        self.tally.appends += self.appends.len() as u64;
-        for records in in_chunks(std::mem::take(&mut self.appends)) {
-            let lost = records.len();
-            if let Err(error) = self.context.store.append(records) {
-                // Publishes are refused long before the queue is full (`look_at_store`), also while the disk is away:
-                // other nodes filled half of it in one turn, and what is lost was live but is not in this node's history.
-                tracing::error!(%error, lost, "history was not kept");
-                self.tally.dropped.extend(std::iter::repeat_n(DropReason::Store, lost));
-            }
+        let count = self.appends.len();
+        self.tally.appends += count as u64;
+        if let Err(error) = self.context.store.append_unbounded(std::mem::take(&mut self.appends)) {
+            // The store is closed only after the shards have ended, unless its thread has died.
+            tracing::error!(%error, lost = count, "the store did not accept history");
+            self.tally.dropped.extend(std::iter::repeat_n(DropReason::Store, count));
         }
     }
 
-    /// Whether new messages can be kept: the disk works, and its queue has room for all that may be on its way to it, which is
-    /// what clients said since the last turn (`heard` bytes) and more. Asked before every input: at the end of a turn it would
-    /// be old for whoever comes next.
-    pub(super) fn look_at_store(&mut self, heard: usize) {
+    /// Reports the state of the store to the slots; clients have sent `received` bytes since the last turn. Called before every
+    /// input, because the queue is shared by all shards.
+    pub(super) fn look_at_store(&mut self, received: usize) {
         let store = &self.context.store;
+        let (queued, losses) = (store.queued_bytes(), store.losses());
+        self.slots.set_store_queue(queued, STORE_QUEUE_BYTES);
         self.slots.set_storage(if store.status() != Status::Ok {
             Err(Refusal::StorageFull)
-        } else if store.queued_bytes() + heard > STORE_QUEUE_BYTES / 2 {
+        } else if queued + received > STORE_QUEUE_BYTES / 2 {
             Err(Refusal::BUSY)
         } else {
             Ok(())
         });
+        if std::mem::replace(&mut self.store_losses, losses) != losses {
+            self.slots.handle_store_loss();
+        }
     }
 
     /// Reads history. What was stamped this turn is appended first, so that a read sees it.
@@ -92,26 +92,24 @@ impl Gateway {
             tracing::error!(%error, slot, "history that does not hold any more was not forgotten");
         }
     }
-}
 
-/// Batches the store takes whole or not at all, each far below what its queue holds.
-fn in_chunks(records: Vec<Record>) -> Vec<Vec<Record>> {
-    let mut chunks: Vec<Vec<Record>> = Vec::new();
-    let mut bytes = usize::MAX;
-    for record in records {
-        if bytes >= APPEND_BYTES {
-            chunks.push(Vec::new());
-            bytes = 0;
-        }
-        bytes += record.body.len();
-        if let Some(chunk) = chunks.last_mut() {
-            chunk.push(record);
+    /// Stores the marker of a slot, behind this turn's appends.
+    pub(super) fn mark_slot(&mut self, slot: u16, marker: Bytes) {
+        self.keep();
+        if let Err(error) = self.context.store.put_marker(slot, marker) {
+            tracing::error!(%error, slot, "the store did not accept the marker of a slot");
         }
     }
-    chunks
+
+    /// Has the store report when all writes so far are durable.
+    pub(super) fn confirm(&mut self, slot: u16, id: u64) {
+        self.keep();
+        let back = self.context.shards[usize::from(self.shard)].clone();
+        self.context.store.confirm(move |durable| back.send(Message::Confirmed { slot, id, durable }));
+    }
 }
 
-pub(super) fn record(frame: &Frame, body: bytes::Bytes) -> Record {
+pub(super) fn record(frame: &Frame, body: Bytes) -> Record {
     Record { slot: frame.slot, room: frame.room.as_bytes().clone(), n: frame.n, time_ms: frame.time_ms, body }
 }
 

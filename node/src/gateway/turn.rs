@@ -4,9 +4,13 @@
 //! keeps the order a client can observe; when a turn ends nothing waits that could have left, but for members of rooms who are
 //! more than a turn serves.
 
-use std::{cmp::Reverse, sync::Arc, time::Instant};
+use std::{cmp::Reverse, collections::BTreeMap, sync::Arc, time::Instant};
 
-use mesh::{NodeId, SendError, slot::Output};
+use bytes::Bytes;
+use mesh::{
+    NodeId, SendError,
+    slot::{Effect, Output},
+};
 use persistence::Query;
 
 use super::{Gateway, Task, reply, store::record};
@@ -29,6 +33,7 @@ impl Gateway {
         self.turned = now;
         self.renew_settings();
         if self.slots.poll_timeout().is_none_or(|at| at <= now) {
+            self.look_at_store(0);
             self.slots.handle_timeout(now, clock::wall_ms());
         }
         self.handle_timers(now);
@@ -48,20 +53,30 @@ impl Gateway {
         }
         self.send_events(now);
         self.hand_over(now);
-        self.answer_census();
+        self.report_handover();
         self.count(now);
         self.tally.flush(&self.context.metrics);
         std::mem::take(&mut self.tasks)
     }
 
-    /// Whoever hears that nothing is left here may end this shard: what the slots had to say about it is on its way by then.
-    fn answer_census(&mut self) {
-        if self.census_asked.is_empty() || self.has_more() {
+    /// Passes the last writes to the store, and returns the state of each slot for the next start.
+    pub(crate) fn save_slots(&mut self) -> BTreeMap<u16, Bytes> {
+        self.perform_outputs();
+        self.keep();
+        if self.context.mesh.is_some() {
+            return self.slots.save(clock::wall_ms());
+        }
+        self.slots.to_resume().into_iter().map(|(slot, resume)| (slot, resume.encode())).collect()
+    }
+
+    /// The node may exit when no slot is held, so the reply waits until all frames for other nodes have been sent.
+    fn report_handover(&mut self) {
+        if self.handover_replies.is_empty() || self.has_more() {
             return;
         }
-        let census = self.slots.census();
-        for asked in self.census_asked.drain(..) {
-            reply(asked, census);
+        let handover = self.slots.handover();
+        for asked in self.handover_replies.drain(..) {
+            reply(asked, handover);
         }
     }
 
@@ -98,33 +113,41 @@ impl Gateway {
 
     fn perform_outputs(&mut self) {
         self.tell_decided();
-        while let Some(output) = self.slots.poll_output() {
-            match output {
-                Output::Deliver { shard, frame } if shard == self.shard => self.handle_deliver(&frame),
-                Output::Deliver { shard, frame } => self.tell_shard(shard, Message::Deliver { frame }),
-                Output::Gap { shard, room, stamp } if shard == self.shard => self.handle_gap(&room, stamp),
-                Output::Gap { shard, room, stamp } => self.tell_shard(shard, Message::Gap { room, stamp }),
-                Output::Presence { shard, room, change } if shard == self.shard => self.handle_change(&room, &change),
-                Output::Presence { shard, room, change } => self.tell_shard(shard, Message::Change { room, change }),
-                Output::Answer { ask, answer } if ask.shard == self.shard => self.handle_answer(ask.token, answer),
-                Output::Answer { ask, answer } => {
-                    self.tell_shard(ask.shard, Message::Answer { token: ask.token, answer });
-                }
-                Output::Send { to, lane, frame } => self.sends.push((to, lane, frame)),
-                Output::Toss { to, lane, frame } => self.tosses.push((to, lane, frame)),
-                Output::Append { frame, bytes } => self.appends.push(record(&frame, bytes)),
-                Output::Read { read, room, after, upto, count, newest, size } => {
-                    let [limit, keep] = [count, size].map(|count| usize::try_from(count).unwrap_or(usize::MAX));
-                    let (slot, room, max_bytes) = (room.slot(), room.as_bytes().clone(), READ_BYTES_MAX);
-                    self.read(read, Query { slot, room, after, upto, limit, max_bytes, newest, keep });
-                }
-                Output::Scan { scan, slot, after } => self.scan(scan, slot, after),
-                Output::Forget { slot } => self.forget_slot(slot),
-                Output::Fetch { read, from, request } => self.tasks.push(Task::Fetch { read, from, request }),
-                Output::Respond { request, body } => {
-                    if let Some(responder) = usize::try_from(request).ok().and_then(|r| self.requests.try_remove(r)) {
-                        responder.answer(body);
-                    }
+        while let Some(effect) = self.slots.poll_effect() {
+            match effect {
+                Effect::Output(output) => self.perform_output(output),
+                Effect::Mark { slot, marker } => self.mark_slot(slot, marker),
+                Effect::Confirm { slot, id } => self.confirm(slot, id),
+            }
+        }
+    }
+
+    fn perform_output(&mut self, output: Output) {
+        match output {
+            Output::Deliver { shard, frame } if shard == self.shard => self.handle_deliver(&frame),
+            Output::Deliver { shard, frame } => self.tell_shard(shard, Message::Deliver { frame }),
+            Output::Gap { shard, room, stamp } if shard == self.shard => self.handle_gap(&room, stamp),
+            Output::Gap { shard, room, stamp } => self.tell_shard(shard, Message::Gap { room, stamp }),
+            Output::Presence { shard, room, change } if shard == self.shard => self.handle_change(&room, &change),
+            Output::Presence { shard, room, change } => self.tell_shard(shard, Message::Change { room, change }),
+            Output::Answer { ask, answer } if ask.shard == self.shard => self.handle_answer(ask.token, answer),
+            Output::Answer { ask, answer } => {
+                self.tell_shard(ask.shard, Message::Answer { token: ask.token, answer });
+            }
+            Output::Send { to, lane, frame } => self.sends.push((to, lane, frame)),
+            Output::Toss { to, lane, frame } => self.tosses.push((to, lane, frame)),
+            Output::Append { frame, bytes } => self.appends.push(record(&frame, bytes)),
+            Output::Read { read, room, after, upto, count, newest, size } => {
+                let [limit, keep] = [count, size].map(|count| usize::try_from(count).unwrap_or(usize::MAX));
+                let (slot, room, max_bytes) = (room.slot(), room.as_bytes().clone(), READ_BYTES_MAX);
+                self.read(read, Query { slot, room, after, upto, limit, max_bytes, newest, keep });
+            }
+            Output::Scan { scan, slot, after } => self.scan(scan, slot, after),
+            Output::Forget { slot } => self.forget_slot(slot),
+            Output::Fetch { read, from, request } => self.tasks.push(Task::Fetch { read, from, request }),
+            Output::Respond { request, body } => {
+                if let Some(responder) = usize::try_from(request).ok().and_then(|r| self.requests.try_remove(r)) {
+                    responder.answer(body);
                 }
             }
         }

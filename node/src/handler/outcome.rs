@@ -296,6 +296,9 @@ impl Joined {
         if let Some(recovered) = history.recovered {
             let _ = write!(body, r#","recovered":{recovered}"#);
         }
+        if !history.complete {
+            body.push_str(r#","complete":false"#);
+        }
         match self.shows {
             Shows::Nothing => {}
             Shows::Replay(replayed) => {

@@ -28,7 +28,7 @@ use crate::{
 };
 
 /// Sets the filter of the log; an error is a sentence that says why it cannot be.
-pub(crate) type SetFilter = Box<dyn Fn(&str) -> Result<(), String>>;
+pub(crate) type SetFilter = std::rc::Rc<dyn Fn(&str) -> Result<(), String>>;
 
 /// See the module.
 pub(crate) struct Configuration {

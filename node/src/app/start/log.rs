@@ -33,7 +33,7 @@ pub(in crate::app) fn log(log: &Log) -> anyhow::Result<SetFilter> {
 }
 
 fn filter_setter<S: 'static>(handle: Handle<EnvFilter, S>) -> SetFilter {
-    Box::new(move |filter| {
+    std::rc::Rc::new(move |filter| {
         let filter = EnvFilter::try_new(filter).map_err(|error| format!("log.filter: {error}"))?;
         handle.reload(filter).map_err(|error| format!("log.filter: {error}"))
     })

@@ -8,7 +8,7 @@ use std::path::Path;
 
 use anyhow::Context as _;
 use bytes::Bytes;
-use mesh::room::RoomKey;
+use mesh::{room::RoomKey, slot::Resume};
 use persistence::Record;
 
 use super::Carried;
@@ -54,8 +54,9 @@ fn write(offline: &Offline, dir: &Path, out: &mut dyn Write) -> anyhow::Result<C
     };
     put(&Line::Header(Header::new(host, clock::wall_ms(), offline.clean)))?;
     let mut totals = Totals::default();
-    for (slot, state) in &offline.states {
-        put(&Line::Slot { slot: *slot, state: state.clone() })?;
+    // The state of a slot that had a replica proves nothing without that replica, so the file does not carry it.
+    for (slot, state) in offline.states.iter().filter_map(|(slot, saved)| Some((*slot, Resume::from_saved(saved)?))) {
+        put(&Line::Slot { slot, state: state.encode() })?;
         totals.slots += 1;
     }
     let forgotten = Forgotten::read(dir);

@@ -1,0 +1,141 @@
+//! The last step of a drain: waits until other nodes hold every slot, and decides whether the node exits with an error.
+//!
+//! Invariant: a node that had other nodes to hand over to never exits successfully with the only copy of some history, unless those
+//! nodes are shutting down too.
+
+use std::time::Duration;
+
+use mesh::{
+    MemberState, NodeId,
+    slot::{Handover, HandoverWatch},
+};
+use tokio::{
+    sync::oneshot,
+    time::{Instant, sleep},
+};
+
+use crate::{clock, context::Context, departure::Urgency, message::Message};
+
+/// How often the shards are polled.
+const POLL: Duration = Duration::from_millis(50);
+/// The end of `drain.grace` that is reserved for leaving the cluster and closing the store.
+const RESERVE: Duration = Duration::from_secs(10);
+
+/// Why the wait ended before all slots were handed over.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Unfinished {
+    Stalled,
+    GraceOver,
+    Abandoned,
+    HeirsFailed,
+}
+
+impl Unfinished {
+    fn as_str(self) -> &'static str {
+        match self {
+            Unfinished::Stalled => "the handover made no progress for drain.handover",
+            Unfinished::GraceOver => "drain.grace is running out",
+            Unfinished::Abandoned => "an immediate stop was requested",
+            Unfinished::HeirsFailed => "the other nodes have failed",
+        }
+    }
+}
+
+/// The wait for the handover.
+pub(super) struct Wait {
+    /// The other members when the drain began.
+    heirs: Vec<NodeId>,
+    /// From `drain.grace`, if that is set.
+    deadline: Option<Instant>,
+}
+
+impl Wait {
+    /// Call this when the drain begins.
+    pub(super) fn begin(context: &Context) -> Wait {
+        let grace = context.settings().config.drain.grace;
+        let deadline = (!grace.is_zero()).then(|| Instant::now() + grace.saturating_sub(RESERVE));
+        Wait { heirs: heirs(context), deadline }
+    }
+
+    /// Waits for as long as the handover advances, and returns whether it finished.
+    ///
+    /// # Errors
+    /// It did not finish, and history is at risk or `drain.grace` has run out.
+    pub(super) async fn until_handed_over(&self, context: &Context) -> anyhow::Result<bool> {
+        let begun = Instant::now();
+        let mut watch = HandoverWatch::new(context.settings().config.drain.handover, clock::now());
+        loop {
+            let mut handover = state(context).await;
+            let unfinished = if !has_heirs(context) {
+                if !self.heirs_have_failed(context) || handover.held == 0 {
+                    // The whole cluster is stopping, and every disk keeps what it has.
+                    return Ok(false);
+                }
+                // No other copy is running, whatever the replicas last reported.
+                handover.at_risk = handover.held;
+                Unfinished::HeirsFailed
+            } else if handover.held == 0 {
+                tracing::info!(waited = ?begun.elapsed(), "all slots are with other nodes");
+                return Ok(true);
+            } else if context.departure.urgency() >= Urgency::Abandoned {
+                Unfinished::Abandoned
+            } else if self.deadline.is_some_and(|deadline| deadline <= Instant::now()) {
+                Unfinished::GraceOver
+            } else if watch.has_stalled(handover, clock::now()) {
+                Unfinished::Stalled
+            } else {
+                sleep(POLL).await;
+                continue;
+            };
+            return give_up(unfinished, handover).map(|()| false);
+        }
+    }
+
+    /// Whether there were other members, and all of them went down without draining.
+    fn heirs_have_failed(&self, context: &Context) -> bool {
+        let Some(view) = context.mesh.as_ref().map(mesh::Mesh::view) else { return false };
+        let has_failed = |node: &NodeId| {
+            view.outside.iter().any(|member| member.node == *node && member.state == MemberState::Down && !member.left)
+        };
+        !self.heirs.is_empty() && self.heirs.iter().all(has_failed)
+    }
+}
+
+fn give_up(unfinished: Unfinished, Handover { held, at_risk, .. }: Handover) -> anyhow::Result<()> {
+    let reason = unfinished.as_str();
+    tracing::error!(left = held, single_copy = at_risk, reason, "not all slots were handed over in time");
+    anyhow::ensure!(
+        at_risk == 0,
+        "{reason}, and this node has the only complete copy of the history of {at_risk} slots: keep its data directory and start it again"
+    );
+    anyhow::ensure!(
+        unfinished != Unfinished::GraceOver,
+        "{reason} with {held} slots not handed over: each has only one copy on the other nodes until they have replicated it"
+    );
+    Ok(())
+}
+
+/// Whether another node could take a client or a slot.
+pub(super) fn has_heirs(context: &Context) -> bool {
+    !heirs(context).is_empty()
+}
+
+fn heirs(context: &Context) -> Vec<NodeId> {
+    let Some(mesh) = &context.mesh else { return Vec::new() };
+    mesh.view().members.iter().map(|member| member.node).filter(|node| *node != context.node).collect()
+}
+
+/// The figures of all shards together. A shard that has ended holds nothing that it could hand over.
+pub(super) async fn state(context: &Context) -> Handover {
+    let mut replies = Vec::with_capacity(context.shards.len());
+    for shard in &context.shards {
+        let (reply, replied) = oneshot::channel();
+        shard.send(Message::Handover { reply });
+        replies.push(replied);
+    }
+    let mut sum = Handover::default();
+    for replied in replies {
+        sum = sum + replied.await.unwrap_or_default();
+    }
+    sum
+}

@@ -1,0 +1,69 @@
+//! Builds a shard's slots from the configuration and from what the store holds.
+
+use std::{collections::BTreeMap, sync::Arc, time::Duration};
+
+use anyhow::Context as _;
+use mesh::{
+    SLOTS,
+    slot::{self, Resume, Slots, StoredSlot},
+};
+use persistence::Opened;
+
+use crate::{clock, config::Minority, context::Context, forgotten::Past};
+
+/// The slots of `shard`, with the store attached.
+pub(super) fn restore(context: &Context, opened: &Opened, shard: u8) -> anyhow::Result<Slots> {
+    let mine = |slot: u16| context.shard_of_slot(slot) == shard;
+    let mut stored: BTreeMap<u16, StoredSlot> = BTreeMap::new();
+    for (slot, found) in opened.store.inventory().into_iter().filter(|(slot, _)| mine(*slot)) {
+        stored.insert(slot, StoredSlot { last: found.last, marker: found.marker, saved: None });
+    }
+    let mut resume = BTreeMap::new();
+    for (slot, saved) in opened.meta.iter().filter(|(slot, _)| opened.clean && mine(**slot)) {
+        if context.mesh.is_some() {
+            stored.entry(*slot).or_default().saved = Some(saved.clone());
+        } else {
+            resume.extend(Resume::from_saved(saved).map(|state| (*slot, state)));
+        }
+    }
+    let heads = heads(opened).into_iter().filter(|(slot, _)| mine(*slot)).collect();
+    let mut slots = Slots::new(slot::Config { resume, heads, ..config(context, shard)? });
+    slots.restore(opened.heads.is_some().then_some(&stored));
+    Ok(slots)
+}
+
+/// The configuration of a shard whose store is empty.
+fn config(context: &Context, shard: u8) -> anyhow::Result<slot::Config> {
+    let shards = u8::try_from(context.shards.len()).unwrap_or(u8::MAX);
+    let mut seed = [0; 8];
+    getrandom::fill(&mut seed).context("the system has no randomness")?;
+    let settings = context.settings();
+    let (history, cluster) = (&settings.config.store.history, &settings.config.cluster);
+    let limits = slot::Limits {
+        history_size: u32::try_from(history.size).unwrap_or(u32::MAX),
+        history_ttl: history.ttl,
+        retention: Some(Arc::new(Past { live: context.live.clone(), forgotten: context.forgotten.clone() })),
+        cold: if cluster.seeds.is_empty() { Duration::ZERO } else { slot::Limits::default().cold },
+        ghost: cluster.presence_ghost,
+        needs_quorum: cluster.minority == Minority::ReadOnly,
+        ..slot::Limits::default()
+    };
+    Ok(slot::Config {
+        node: context.node,
+        generation: context.generation,
+        shard,
+        shards,
+        limits,
+        seed: u64::from_ne_bytes(seed),
+        resume: BTreeMap::new(),
+        started_ms: clock::wall_ms(),
+        heads: BTreeMap::new(),
+    })
+}
+
+/// Where new lineages count on from. A disk that cannot be read yet may hold any number: then from the microseconds of the
+/// clock, which no slot's counter reaches, and which stay below 2^53 until the year 2255.
+fn heads(opened: &Opened) -> BTreeMap<u16, u64> {
+    let unknown = || (0..SLOTS).map(|slot| (slot, clock::wall_ms().saturating_mul(1_000))).collect();
+    opened.heads.clone().unwrap_or_else(unknown)
+}
