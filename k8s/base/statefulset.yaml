@@ -26,7 +26,8 @@ spec:
     metadata:
       labels: {}
     spec:
-      # 5 s preStop + 60 s drain window ([drain] in starling.toml) + 10 s handover + 30 s for the rest of a stop + 15 s margin.
+      # 5 s preStop + `drain.grace` in starling.toml. Slots move during the 60 s drain window and until 10 s before the end; raise
+      # both values if a pod holds more history than it can hand over in that time.
       terminationGracePeriodSeconds: 120
       # A service called `starling` would inject STARLING_PORT and the like into every pod of the namespace.
       enableServiceLinks: false
