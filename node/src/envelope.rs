@@ -4,6 +4,7 @@
 //! its origin; an item shows the very text of the event and arguments that members received.
 
 mod inline;
+mod name;
 mod placeholder;
 
 use std::{borrow::Cow, fmt::Write as _};
@@ -20,29 +21,29 @@ use serde_json::{Value, json};
 
 use crate::handler::Event;
 pub(crate) use inline::{from_text, to_text};
+pub(crate) use name::{EventName, Name};
 pub(crate) use placeholder::names_each_once;
 
 /// Attachments the stock client's parser takes in one packet (since socket.io-parser 4.2.6).
 pub(crate) const ATTACHMENTS_MAX: usize = 10;
 
 /// The arguments of an event, its name in front of them. `args` are an array.
-pub(crate) fn named(event: &str, args: &Args) -> Args {
-    Args { json: array(event, args).concat().into(), attachments: args.attachments.clone() }
+pub(crate) fn named<'a>(event: impl Into<EventName<'a>>, args: &Args) -> Args {
+    Args { json: array(event.into(), args).concat().into(), attachments: args.attachments.clone() }
 }
 
 /// The payload of a publish: the event as every member with JSON receives it, as WebSocket frames.
 ///
 /// With `id` it is a question to everybody, who answer with the same id.
-pub(crate) fn payload(namespace: &str, event: &str, id: Option<u64>, args: &Args) -> Bytes {
-    let array = array(event, args);
+pub(crate) fn payload<'a>(namespace: &str, event: impl Into<EventName<'a>>, id: Option<u64>, args: &Args) -> Bytes {
+    let array = array(event.into(), args);
     let parts = array.each_ref().map(|part| part.as_bytes());
     frames(&encode_event(namespace, id, &parts, &args.attachments))
 }
 
 /// The parts of an event's array: its name, and the text of its arguments as it is.
-fn array<'a>(event: &str, args: &'a Args) -> [Cow<'a, str>; 4] {
-    // A string always serialises.
-    let name = serde_json::to_string(event).unwrap_or_default();
+fn array<'a>(event: EventName<'_>, args: &'a Args) -> [Cow<'a, str>; 4] {
+    let name = event.to_json();
     let inside = args.json.trim_ascii_start().strip_prefix('[').unwrap_or("]");
     let comma = if inside.trim_ascii_start().starts_with(']') { "" } else { "," };
     ["[".into(), name.into(), comma.into(), inside.into()]

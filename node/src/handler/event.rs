@@ -28,6 +28,12 @@ impl<'a> Event<'a> {
         &self.name
     }
 
+    /// Whether the client sent the name as a number; [`Event::name`] is then the text of that number.
+    pub fn has_numeric_name(&self) -> bool {
+        let first = self.all.json.trim_ascii_start().strip_prefix('[').unwrap_or_default();
+        first.trim_ascii_start().starts_with(|c: char| c == '-' || c.is_ascii_digit())
+    }
+
     /// The arguments without the name: a JSON array, and the attachments its placeholders point to (not copied).
     pub fn args(&self) -> Args {
         let args: Vec<&str> = self.elements().iter().skip(1).map(|element| element.get()).collect();

@@ -1,14 +1,17 @@
-//! A client at the door of a namespace: what it says of itself, and what its first request said.
+//! A client that connects to a namespace: its `auth` object, and the headers and query of its first request.
 //!
-//! Invariants: of the request that opened a connection only the headers that the program named are kept, as copies; none of
-//! what a client shows is ever printed.
+//! A connection keeps copies of the headers that the program or the configuration names, and of the query parameters that
+//! are not Engine.IO's own. They may hold credentials, so they are never printed.
 
 use std::{fmt, net::IpAddr};
 
-use http::{HeaderMap, HeaderName, header};
+use http::{HeaderMap, HeaderName, Request, header};
 
 use super::{Identity, Refused};
 use crate::auth::Gate;
+
+/// Query parameters that Engine.IO clients add by themselves.
+const ENGINE_PARAMETERS: [&str; 6] = ["EIO", "transport", "sid", "t", "b64", "j"];
 
 /// A client that wants to enter a namespace.
 #[derive(Clone, Copy)]
@@ -34,8 +37,8 @@ impl<'a> Handshake<'a> {
         self.gate.identify(self)?.map_or_else(|| self.gate.without_token(), Ok)
     }
 
-    /// A header of the request that opened the connection; its first line, if it has several. Only those are there that
-    /// [`Handler::headers`](super::Handler::headers) names.
+    /// A header of the request that opened the connection; its first line, if it has several, except that the lines of `cookie`
+    /// are joined. Only the headers that [`Handler::headers`](super::Handler::headers) names are available.
     pub fn header(&self, name: &str) -> Option<&'a str> {
         self.headers.lines(name).next()
     }
@@ -44,6 +47,12 @@ impl<'a> Handshake<'a> {
     pub fn cookie(&self, name: &str) -> Option<&'a str> {
         let pairs = self.headers.lines(header::COOKIE.as_str()).flat_map(|line| line.split(';'));
         pairs.filter_map(|pair| pair.trim().split_once('=')).find(|(key, _)| *key == name).map(|(_, value)| value)
+    }
+
+    /// The decoded query parameters of that request, in their order, without those of Engine.IO itself.
+    pub fn query(&self) -> Vec<(String, String)> {
+        // Any text can be read as a list of string pairs.
+        serde_urlencoded::from_str(self.headers.query()).unwrap_or_default()
     }
 }
 
@@ -57,26 +66,53 @@ impl fmt::Debug for Handshake<'_> {
 #[derive(Default)]
 pub(crate) struct Headers(Option<Box<[Line]>>);
 
-/// One line of a header.
+/// One line of a header, or the query string.
 struct Line {
-    name: HeaderName,
+    /// `None` for the query string.
+    name: Option<HeaderName>,
     text: Box<str>,
 }
 
 impl Headers {
-    /// Copies those that are wanted: what hyper holds is part of a buffer of a whole request.
+    /// Copies the wanted headers and the application's query parameters, so that hyper's request buffer can be freed.
+    pub(crate) fn of_request<T>(wanted: &[HeaderName], request: &Request<T>) -> Headers {
+        let is_own = |pair: &&str| {
+            let name = pair.split_once('=').map_or(*pair, |(name, _)| name);
+            !name.is_empty() && !ENGINE_PARAMETERS.contains(&name)
+        };
+        let query: Vec<&str> = request.uri().query().unwrap_or_default().split('&').filter(is_own).collect();
+        let headers = Headers::of(wanted, request.headers());
+        if query.is_empty() {
+            return headers;
+        }
+        let mut kept = headers.0.map(Vec::from).unwrap_or_default();
+        kept.push(Line { name: None, text: query.join("&").into() });
+        Headers(Some(kept.into()))
+    }
+
+    /// Copies the wanted headers. Bytes that are not UTF-8 are replaced, so that one such cookie does not hide the others.
     pub(crate) fn of(wanted: &[HeaderName], all: &HeaderMap) -> Headers {
         let mut kept = Vec::new();
         for name in wanted {
-            let texts = all.get_all(name).iter().filter_map(|value| std::str::from_utf8(value.as_bytes()).ok());
-            kept.extend(texts.map(|text| Line { name: name.clone(), text: Box::from(text) }));
+            let mut texts: Vec<_> =
+                all.get_all(name).iter().map(|value| String::from_utf8_lossy(value.as_bytes())).collect();
+            if name == header::COOKIE && texts.len() > 1 {
+                // HTTP/2 clients send a line per cookie, and some proxies forward them unchanged (RFC 9113, 8.2.3).
+                texts = vec![texts.join("; ").into()];
+            }
+            kept.extend(texts.into_iter().map(|text| Line { name: Some(name.clone()), text: text.into() }));
         }
         Headers((!kept.is_empty()).then(|| kept.into_boxed_slice()))
     }
 
     fn lines<'a>(&'a self, name: &str) -> impl Iterator<Item = &'a str> {
         let kept = self.0.as_deref().unwrap_or_default().iter();
-        kept.filter(move |line| line.name.as_str().eq_ignore_ascii_case(name)).map(|line| &*line.text)
+        kept.filter(move |line| line.name.as_ref().is_some_and(|own| own.as_str().eq_ignore_ascii_case(name)))
+            .map(|line| &*line.text)
+    }
+
+    fn query(&self) -> &str {
+        self.0.iter().flatten().find(|line| line.name.is_none()).map_or("", |line| &line.text)
     }
 }
 
@@ -110,6 +146,22 @@ mod tests {
         assert_eq!(cookies, [Some("dark"), Some("abc="), Some("2"), None, None]);
         let printed = format!("{client:?}");
         assert!(!printed.contains("secret") && !printed.contains("abc"), "{printed}");
+    }
+
+    #[test]
+    fn cookies_survive_several_lines_and_bytes_that_are_not_utf8() {
+        let mut all = HeaderMap::new();
+        all.append("cookie", http::HeaderValue::from_bytes(b"city=K\xf6ln; first=1").unwrap());
+        all.append("cookie", "second=2".parse().unwrap());
+        let headers = Headers::of(&[header::COOKIE], &all);
+        assert_eq!(headers.lines("cookie").collect::<Vec<_>>(), ["city=K\u{fffd}ln; first=1; second=2"]);
+    }
+
+    #[test]
+    fn only_the_applications_query_parameters_are_kept() {
+        let kept = |uri| Headers::of_request(&[], &Request::get(uri).body(()).unwrap());
+        assert!(kept("/?EIO=4&transport=polling&t=abc").0.is_none());
+        assert_eq!(kept("/?token=a%20b&EIO=4&tenant=7").query(), "token=a%20b&tenant=7");
     }
 
     #[test]
