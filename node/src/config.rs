@@ -190,9 +190,10 @@ pub struct Drain {
     pub delay: Duration,
     /// Time over which open connections are closed, evenly.
     pub window: Duration,
-    /// How long others may take to take over slots when the connections are gone.
+    /// How long the handover of slots may make no progress before the node stops waiting for it.
     pub handover: Duration,
-    /// How long whoever stops this node waits before it kills it; zero = not known.
+    /// How long the supervisor waits before it kills a stopping node; zero = not known. The handover may continue until
+    /// shortly before this time, and the node then exits with an error.
     pub grace: Duration,
 }
 

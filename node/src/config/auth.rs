@@ -4,8 +4,8 @@
 
 use std::{path::PathBuf, time::Duration};
 
-use super::Url;
 use super::value::{Raw, Setting, choice, text};
+use super::{Config, Url};
 
 const DAY: Duration = Duration::from_secs(24 * 3600);
 
@@ -16,6 +16,8 @@ pub struct Auth {
     pub anonymous: bool,
     /// The cookie that a token may be in.
     pub cookie: Option<String>,
+    /// The query parameter that may carry the token.
+    pub query: Option<String>,
     /// What tokens have to be like.
     pub jwt: Jwt,
 }
@@ -29,8 +31,12 @@ pub struct Jwt {
     pub key_file: Option<PathBuf>,
     /// A set of keys (RFC 7517, 5).
     pub jwks: Option<KeySet>,
-    /// Their `aud`.
+    /// The accepted `aud`, or the first of several. [`Jwt::audiences`] returns all of them.
     pub audience: Option<String>,
+    /// The accepted values of `aud` after the first.
+    pub other_audiences: Vec<String>,
+    /// The claim that holds the user's name.
+    pub user_claim: String,
     /// Their `iss`.
     pub issuer: Option<String>,
     /// The longest time one may be good for.
@@ -66,10 +72,12 @@ impl Default for Auth {
             key_file: None,
             jwks: None,
             audience: None,
+            other_audiences: Vec::new(),
+            user_claim: "sub".to_owned(),
             issuer: None,
             max_lifetime: 30 * DAY,
         };
-        Auth { anonymous: true, cookie: None, jwt }
+        Auth { anonymous: true, cookie: None, query: None, jwt }
     }
 }
 
@@ -77,6 +85,41 @@ impl Jwt {
     /// Whether there is anything to check tokens with.
     pub fn is_on(&self) -> bool {
         self.key_file.is_some() || self.jwks.is_some()
+    }
+
+    /// Every accepted `aud`. A token must name at least one of them.
+    pub fn audiences(&self) -> impl Iterator<Item = &str> {
+        self.audience.iter().chain(&self.other_audiences).map(String::as_str)
+    }
+}
+
+/// The value of `auth.jwt.audience`: one string or a list. It is stored in two fields of [`Jwt`].
+pub(super) struct Audiences(Vec<String>);
+
+impl Audiences {
+    pub(super) fn of(config: &Config) -> Audiences {
+        Audiences(config.auth.jwt.audiences().map(str::to_owned).collect())
+    }
+
+    pub(super) fn store(self, config: &mut Config) {
+        let mut names = self.0.into_iter();
+        config.auth.jwt.audience = names.next();
+        config.auth.jwt.other_audiences = names.collect();
+    }
+}
+
+impl Setting for Audiences {
+    fn read(raw: &Raw) -> Result<Self, String> {
+        // An audience may contain a comma (an LDAP name does), so text is never split.
+        let names = match text(raw) {
+            Some("") => Some(Vec::new()),
+            Some(name) => Some(vec![name.to_owned()]),
+            None => Vec::<String>::read(raw).ok().filter(|names| !names.iter().any(String::is_empty)),
+        };
+        names.map(Audiences).ok_or_else(|| "needs a name or a list of names such as [\"web\", \"ios\"]".to_owned())
+    }
+    fn literal(&self) -> String {
+        if self.0.len() > 1 { self.0.literal() } else { self.0.first().cloned().literal() }
     }
 }
 

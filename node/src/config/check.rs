@@ -85,6 +85,7 @@ impl Checker<'_> {
         self.within("limits.lag_timeout", &limits.lag_timeout, &MIN, &HOUR);
         self.within("limits.header_timeout", &limits.header_timeout, &MIN, &HOUR);
         self.within("limits.body_timeout", &limits.body_timeout, &MIN, &HOUR);
+        self.within("limits.keep_alive", &limits.keep_alive, &MIN, &(24 * HOUR));
         self.within("limits.tls_timeout", &limits.tls_timeout, &MIN, &HOUR);
     }
 
@@ -108,12 +109,12 @@ impl Checker<'_> {
 
     fn amounts(&mut self) {
         const KIB: u64 = 1 << 10;
+        const MIB: u64 = 1 << 20;
         const GIB: u64 = 1 << 30;
-        // A message travels between nodes in one frame of at most 2 MiB, names included, and names are keys of the store.
         let (limits, store) = (&self.config.limits, &self.config.store);
         self.within("server.shards", &self.config.server.shards, &1, &64);
-        self.within("socketio.max_payload", &self.config.socketio.max_payload, &Size(KIB), &Size(1536 * KIB));
-        self.within("store.max_bytes", &store.max_bytes, &Size(1 << 20), &Size(1024 * GIB));
+        self.within("socketio.max_payload", &self.config.socketio.max_payload, &Size(KIB), &Size(128 * MIB));
+        self.within("store.max_bytes", &store.max_bytes, &Size(MIB), &Size(1024 * GIB));
         self.within("store.history.size", &store.history.size, &0, &HISTORY_SIZE_MAX);
         self.within("limits.connections", &limits.connections, &1, &1_000_000);
         self.within("limits.rooms_per_socket", &limits.rooms_per_socket, &1, &100_000);

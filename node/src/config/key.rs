@@ -11,6 +11,7 @@
 
 use super::Config;
 use super::admin::ApiKey;
+use super::auth::Audiences;
 use super::bridge::Channel;
 use super::namespace::{Namespace, RoomRule};
 use super::source::{Entry, Notes};
@@ -112,9 +113,23 @@ pub(crate) fn nearest<'a>(name: &str, candidates: impl Iterator<Item = &'a str>)
 /// Below this Jaro–Winkler similarity a suggestion confuses more than it helps.
 const SIMILAR: f64 = 0.85;
 
+/// The `set` and `show` of a key. With `via`, the value has a type of its own, which maps it to several fields.
+macro_rules! access {
+    (set $($field:ident).+) => { |target, entry, notes| notes.set(&mut target.$($field).+, entry) };
+    (show $($field:ident).+) => { |target| Shown::Value(target.$($field).+.literal()) };
+    (set $($field:ident).+, $via:ident) => {
+        |target, entry, notes| {
+            let mut value = $via::of(target);
+            notes.set(&mut value, entry);
+            value.store(target);
+        }
+    };
+    (show $($field:ident).+, $via:ident) => { |target| Shown::Value($via::of(target).literal()) };
+}
+
 macro_rules! keys {
     ($(#[$meta:meta])* $visibility:vis $table:ident: $target:ty {
-        $($first:ident $(. $field:ident)* : $doc:literal;)*
+        $($first:ident $(. $field:ident)* $(via $via:ident)? : $doc:literal;)*
         $([[$rows:ident $(. $rows_field:ident)* as $name:literal]]: $rows_doc:literal;)*
     }) => {
         $(#[$meta])*
@@ -123,8 +138,8 @@ macro_rules! keys {
                 path: concat!(stringify!($first) $(, ".", stringify!($field))*),
                 doc: $doc,
                 repeats: false,
-                set: |target, entry, notes| notes.set(&mut target.$first $(.$field)*, entry),
-                show: |target| Shown::Value(target.$first $(.$field)*.literal()),
+                set: access!(set $first $(.$field)* $(, $via)?),
+                show: access!(show $first $(.$field)* $(, $via)?),
             },)*
             $(Key {
                 path: $name,
@@ -180,11 +195,13 @@ keys! {
 
         auth.anonymous: "Everybody may connect, without a token too. Default: true exactly while no tokens are configured.\nA public address demands that one or the other is written.";
         auth.cookie: "Name of a cookie that a client's token may be in. It may always be in `auth: {token}` and in the header `Authorization: Bearer`.";
+        auth.query: "Name of a query parameter that may carry the token, such as \"token\". Proxies often write URLs to their logs.";
         auth.jwt.algorithm: "How tokens (JWT) are signed, whatever they say themselves: \"HS256\", \"HS384\", \"HS512\", \"RS256\", \"ES256\" or \"EdDSA\".";
         auth.jwt.key_file: "File with the secret (HS…, at least 32 bytes) or the public keys (PEM) that tokens are checked with. A file beside it\nthat ends in `.previous` holds keys that are accepted too. Changed files are taken over within seconds.";
         auth.jwt.jwks: "A set of keys (JWKS) instead: a file, or the URL at which whoever issues the tokens publishes it. A token that\nnames its key (`kid`) is checked with that one only.";
-        auth.jwt.audience: "What tokens must name as their audience (`aud`). Without it, a token that names one is refused.";
+        auth.jwt.audience via Audiences: "The audience (`aud`) that tokens must name, or a list of which they must name one. If unset, a token with `aud` is refused.";
         auth.jwt.issuer: "Who must have issued them (`iss`).";
+        auth.jwt.user_claim: "The claim that holds the user's name.";
         auth.jwt.max_lifetime: "A token may be good for at most so long. What is revoked is remembered for as long.";
 
         backend.url: "Where the application behind the gateway is asked, by POST: \"https://app.example.com/hooks\". It must answer 200 or 204.";
@@ -219,6 +236,7 @@ keys! {
         limits.header_bytes: "Largest block of HTTP request headers.";
         limits.header_timeout: "How long a block of HTTP request headers may take.";
         limits.body_timeout: "How long the body of a request may take.";
+        limits.keep_alive: "How long an idle HTTP connection from one of server.trusted_proxies stays open. Keep it above the proxy's own idle timeout.";
         limits.tls_timeout: "How long a TLS handshake may take.";
         limits.memory_bytes: "Memory of the process from which on it refuses and gives up, in this order: newcomers, idle polling sessions, slow consumers,\nvolatile messages, messages. Default: four fifths of what the control group allows, if it says. \"0B\": no limit.";
 
@@ -232,8 +250,8 @@ keys! {
 
         drain.delay: "Time between readiness off and the first client that is refused or sent away: for balancers that look now and then.";
         drain.window: "Time over which open connections are closed at a stop, evenly. One second without a configuration file.";
-        drain.handover: "How long other nodes may take to take over slots when the connections are gone.";
-        drain.grace: "How long whoever stops this node waits before it kills it. Set, it must be enough for a whole stop. \"0s\": not known.";
+        drain.handover: "How long the handover of slots may make no progress before the node stops waiting for it.";
+        drain.grace: "How long the supervisor waits before it kills a stopping node; it must cover a whole stop. The handover may continue until\nshortly before this time, and the node then exits with an error. \"0s\": not known.";
 
         log.format: "Lines for people (\"text\") or for machines (\"json\"), on standard error.";
         log.filter: "Level, or directives such as \"info,mesh=debug\".";

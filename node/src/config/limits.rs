@@ -56,6 +56,8 @@ pub struct Limits {
     pub header_timeout: Duration,
     /// How long the body of a request may take.
     pub body_timeout: Duration,
+    /// How long an idle HTTP connection from a trusted proxy stays open.
+    pub keep_alive: Duration,
     /// How long a TLS handshake may take.
     pub tls_timeout: Duration,
     /// Memory of the process, from which on it takes less; `None` is four fifths of what the system allows it, if it says.
@@ -88,6 +90,8 @@ impl Limits {
             header_bytes: Size(16 * KIB),
             header_timeout: Duration::from_secs(5),
             body_timeout: Duration::from_secs(10),
+            // Above the idle timeouts of common load balancers, which range from 60 to 620 seconds.
+            keep_alive: Duration::from_secs(660),
             tls_timeout: Duration::from_secs(5),
             memory_bytes: None,
         }
