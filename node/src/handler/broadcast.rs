@@ -42,6 +42,8 @@ pub struct Broadcast<'s, 'g> {
     own: Option<ByteString>,
     volatile: bool,
     id: ByteString,
+    /// The event name is sent as a JSON number.
+    numeric_event: bool,
 }
 
 impl<'s, 'g> Broadcast<'s, 'g> {
@@ -49,12 +51,17 @@ impl<'s, 'g> Broadcast<'s, 'g> {
         for room in audience.rooms.iter_mut().chain(&mut audience.except) {
             *room = socket.room_named(room);
         }
-        Broadcast { socket, audience, own, volatile: false, id: ByteString::new() }
+        Broadcast { socket, audience, own, volatile: false, id: ByteString::new(), numeric_event: false }
     }
 
     /// With what is known of it beforehand.
     pub(super) fn with(self, volatile: bool, id: ByteString) -> Self {
         Broadcast { volatile, id, ..self }
+    }
+
+    /// Sends the event name as a JSON number instead of a string.
+    pub(crate) fn numeric_event(self, numeric_event: bool) -> Self {
+        Broadcast { numeric_event, ..self }
     }
 
     /// This room too. A socket that is in several of them is reached once, unless it moves from one to another in
@@ -152,6 +159,7 @@ impl<'s, 'g> Broadcast<'s, 'g> {
     ) -> Result<(), SayError> {
         self.check_args(args)?;
         self.check(event)?;
+        let event = envelope::EventName::new(event, self.numeric_event);
         let Broadcast { socket, mut audience, own, .. } = self;
         audience.except.extend(own);
         let id = socket.gateway.next_survey_ask();
@@ -279,6 +287,7 @@ impl<'s, 'g> Broadcast<'s, 'g> {
 
     /// Publishes to each of the rooms, or to everybody; the questions, in the order of the rooms.
     fn publish_parts(&mut self, event: &str, args: &Args) -> SmallVec<[u64; 1]> {
+        let event = envelope::EventName::new(event, self.numeric_event);
         let payload = envelope::payload(&self.audience.namespace, event, None, args);
         match std::mem::take(&mut self.audience.rooms).as_slice() {
             [] => smallvec![self.publish_to(EVERYONE, &[], payload)],

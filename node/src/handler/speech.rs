@@ -28,12 +28,13 @@ pub struct Speech {
     volatile: bool,
     id: ByteString,
     speaker: Speaker,
+    numeric_event: bool,
 }
 
 impl Speech {
     pub(super) fn new(node: Node, namespace: &str) -> Speech {
         let audience = Audience::new(owned(namespace));
-        Speech { node, audience, volatile: false, id: ByteString::new(), speaker: Speaker::Program }
+        Speech { node, audience, volatile: false, id: ByteString::new(), speaker: Speaker::Program, numeric_event: false }
     }
 
     /// It came over a bridge, and does not go out over it again.
@@ -44,6 +45,11 @@ impl Speech {
     /// Somebody who calls the HTTP API says it.
     pub(crate) fn over_api(self) -> Self {
         Speech { speaker: Speaker::Api, ..self }
+    }
+
+    /// Sends the event name as a JSON number instead of a string.
+    pub(crate) fn numeric_event(self, numeric_event: bool) -> Self {
+        Speech { numeric_event, ..self }
     }
 
     /// This room too, as [`Broadcast::to`].
@@ -196,7 +202,7 @@ impl Speech {
         say: impl for<'s, 'g> FnOnce(Broadcast<'s, 'g>, Tell<T>) + Send + 'static,
     ) -> Reply<T> {
         let (tell, reply) = Reply::new();
-        let Speech { node, audience, volatile, id, speaker } = self;
+        let Speech { node, audience, volatile, id, speaker, numeric_event } = self;
         let first = RoomKey::new(&audience.namespace, audience.rooms.first().map_or(EVERYONE, |room| room));
         if !node.has_room(first.slot()) {
             let refused = Refused::new(Code::Overloaded, "too much waits for the thread of this room");
@@ -204,7 +210,7 @@ impl Speech {
             return reply;
         }
         node.speak(first.slot(), speaker, move |socket| {
-            say(Broadcast::new(socket, audience, None).with(volatile, id), tell);
+            say(Broadcast::new(socket, audience, None).with(volatile, id).numeric_event(numeric_event), tell);
         });
         reply
     }
