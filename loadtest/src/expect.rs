@@ -223,14 +223,14 @@ fn figure(name: &str) -> Option<Figure> {
 }
 
 fn named<T: Copy>(table: &[(&str, T)], name: &str) -> Option<T> {
-    table.iter().find(|(known, _)| *known == name).map(|(_, value)| *value)
+    table.iter().find(|(known, _)| known.eq_ignore_ascii_case(name)).map(|(_, value)| *value)
 }
 
 /// A fraction such as `1.5ms` is allowed, which the duration parser alone does not read.
 fn milliseconds(text: &str) -> Option<f64> {
     let digits = text.find(|c: char| c.is_alphabetic())?;
     let (number, unit) = text.split_at(digits);
-    let unit: Duration = humantime::parse_duration(&format!("1{}", unit.trim())).ok()?;
+    let unit: Duration = crate::input::duration(&format!("1{}", unit.trim())).ok()?;
     let number: f64 = number.trim().parse().ok()?;
     (number >= 0.0).then_some(number * unit.as_secs_f64() * 1000.0)
 }

@@ -39,7 +39,7 @@ pub(crate) struct FindArgs {
     #[arg(long, value_name = "EXPR")]
     pub(crate) slo: Vec<Expectation>,
     /// How long to try every rate.
-    #[arg(long, value_name = "TIME", default_value = "10s", value_parser = humantime::parse_duration)]
+    #[arg(long, value_name = "TIME", default_value = "10s", value_parser = crate::input::duration)]
     pub(crate) each: Duration,
     /// How near to come, as a factor between a rate that holds and one that does not.
     #[arg(long, value_name = "FACTOR", default_value_t = 1.1)]

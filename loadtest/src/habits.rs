@@ -134,7 +134,7 @@ impl FromStr for Storm {
 
     fn from_str(text: &str) -> Result<Storm, String> {
         let storm = text.split_once('@').and_then(|(share, at)| {
-            Some(Storm { share: share.parse().ok()?, at: humantime::parse_duration(at.trim()).ok()? })
+            Some(Storm { share: share.parse().ok()?, at: crate::input::duration(at.trim()).ok()? })
         });
         storm.ok_or_else(|| format!("`{text}` does not say who is cut off when, such as `50%@5s`"))
     }

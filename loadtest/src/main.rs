@@ -17,6 +17,7 @@ mod expect;
 mod exporter;
 mod find;
 mod habits;
+mod input;
 mod limits;
 mod live;
 mod marker;

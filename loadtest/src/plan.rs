@@ -37,6 +37,9 @@ pub(crate) enum PlanError {
     /// Neither `A..B@TIME` nor `hold TIME`.
     #[error("`{0}` is neither a ramp like `0..3000@20s` nor a hold like `hold 60s`")]
     Unreadable(String),
+    /// A duration that cannot be read.
+    #[error("{0}")]
+    Duration(String),
     /// A ramp that does not start where the members are.
     #[error("the ramp `{text}` starts at {from}, but there are {members} members then")]
     Jump {
@@ -95,11 +98,13 @@ impl FromStr for Plan {
         let mut members = 0;
         for piece in text.split(',').map(str::trim) {
             let unreadable = || PlanError::Unreadable(piece.to_owned());
-            if let Some(duration) = piece.strip_prefix("hold ") {
+            if let Some((_, duration)) =
+                piece.split_once(char::is_whitespace).filter(|(word, _)| word.eq_ignore_ascii_case("hold"))
+            {
                 if members == 0 {
                     return Err(PlanError::Nobody(piece.to_owned()));
                 }
-                let duration = humantime::parse_duration(duration.trim()).map_err(|_| unreadable())?;
+                let duration = crate::input::duration(duration).map_err(PlanError::Duration)?;
                 segments.push(Segment::Hold { duration });
                 continue;
             }
@@ -107,7 +112,7 @@ impl FromStr for Plan {
             let (from, to) = range.split_once("..").ok_or_else(unreadable)?;
             let from: u32 = from.trim().parse().map_err(|_| unreadable())?;
             let to = to.trim().parse().map_err(|_| unreadable())?;
-            let over = humantime::parse_duration(over.trim()).map_err(|_| unreadable())?;
+            let over = crate::input::duration(over).map_err(PlanError::Duration)?;
             if from != members {
                 return Err(PlanError::Jump { text: piece.to_owned(), from, members });
             }
@@ -171,7 +176,7 @@ mod tests {
             ("hold 5s", PlanError::Nobody("hold 5s".to_owned())),
             ("0..10@1s", PlanError::NoHold),
             ("0..50@1s, 100..200@1s, hold 1s", jump),
-            ("0..50@soon, hold 1s", PlanError::Unreadable("0..50@soon".to_owned())),
+            ("0..50@soon, hold 1s", PlanError::Duration("`soon`: expected number at 0".to_owned())),
             ("0..-5@1s, hold 1s", PlanError::Unreadable("0..-5@1s".to_owned())),
             ("0..99999999999@1s, hold 1s", PlanError::Unreadable("0..99999999999@1s".to_owned())),
         ] {

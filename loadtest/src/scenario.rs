@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use serde::Deserialize;
 
-use self::words::{duration, written};
+use self::words::{choice, duration, written};
 use crate::client::Dialect;
 use crate::expect::Expectation;
 use crate::habits::{Mix, Reconnect, Slow, Storm};
@@ -46,7 +46,7 @@ pub(crate) struct Load {
     #[serde(deserialize_with = "written")]
     pub(crate) members: Option<Steps>,
     /// How long to publish at each number of members [30s].
-    #[arg(long, value_name = "TIME", value_parser = humantime::parse_duration)]
+    #[arg(long, value_name = "TIME", value_parser = crate::input::duration)]
     #[serde(deserialize_with = "duration")]
     pub(crate) duration: Option<Duration>,
     /// Ramps and holds instead of members and duration: "0..3000@20s, hold 60s, 3000..0@5s".
@@ -110,7 +110,7 @@ pub(crate) struct Load {
     #[serde(deserialize_with = "written")]
     pub(crate) slow: Option<Slow>,
     /// How long a member stays on average; for each that goes another one comes at once.
-    #[arg(long, value_name = "TIME", value_parser = humantime::parse_duration)]
+    #[arg(long, value_name = "TIME", value_parser = crate::input::duration)]
     #[serde(deserialize_with = "duration")]
     pub(crate) churn: Option<Duration>,
     /// Connections that break at once, and when in a measurement: "50%@5s".
@@ -118,7 +118,8 @@ pub(crate) struct Load {
     #[serde(deserialize_with = "written")]
     pub(crate) storm: Option<Storm>,
     /// How clients come back whose connection broke [official].
-    #[arg(long, value_enum)]
+    #[arg(long, value_enum, ignore_case = true)]
+    #[serde(deserialize_with = "choice")]
     pub(crate) reconnect: Option<Reconnect>,
     /// A figure that must hold, such as "deliver.p99<50ms" or "lost==0"; repeatable.
     #[arg(long, value_name = "EXPR")]
@@ -154,7 +155,7 @@ impl Load {
     pub(crate) fn of(name: &str) -> Result<Load, ScenarioError> {
         let text = match PRESETS.iter().find(|(preset, _)| *preset == name) {
             Some((_, text)) => (*text).to_owned(),
-            None => std::fs::read_to_string(Path::new(name))
+            None => crate::input::read_text(Path::new(name))
                 .map_err(|error| ScenarioError::Missing { name: name.to_owned(), error })?,
         };
         toml::from_str(&text).map_err(|error| ScenarioError::Unreadable { name: name.to_owned(), error })

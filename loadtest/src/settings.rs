@@ -96,6 +96,9 @@ pub(crate) enum UsageError {
     /// Not `http://host:port`.
     #[error("`{0}` is not a URL like http://127.0.0.1:3000")]
     Url(String),
+    /// `https://` or `wss://`.
+    #[error("`{0}` needs TLS, which loadtest does not support; use the server's http:// address, behind any TLS proxy")]
+    Tls(String),
     /// A name that does not resolve.
     #[error("cannot resolve `{0}`")]
     Resolve(String),
@@ -153,7 +156,12 @@ impl RunArgs {
         if let Some(remote) = targets.iter().find(|target| !self.allow_remote && !target.ip().is_loopback()) {
             return Err(UsageError::Remote(*remote));
         }
-        let stops_at_failure = load.members.as_ref().is_some_and(|steps| steps.0.len() > 1);
+        let stops_at_failure = load.members.as_ref().is_some_and(|steps| steps.members.len() > 1);
+        if let Some(steps) = load.members.as_ref().filter(|steps| steps.ambiguous) {
+            eprintln!(
+                "warning: members `{steps}` is read as two steps; write one number without a comma, or two with a space after it"
+            );
+        }
         let plan = plan(&load);
         let (sources, transport) =
             (self.source_ips.map(|it| it.0).unwrap_or_default(), load.transport.unwrap_or_default());
@@ -204,7 +212,7 @@ fn plan(load: &Load) -> Plan {
     if let Some(plan) = &load.plan {
         return plan.clone();
     }
-    let members = load.members.as_ref().map_or(&[MEMBERS][..], |steps| &steps.0);
+    let members = load.members.as_ref().map_or(&[MEMBERS][..], |steps| &steps.members);
     Plan::stairs(members, load.arrivals.unwrap_or(ARRIVALS), load.duration.unwrap_or(DURATION))
 }
 
@@ -236,7 +244,11 @@ fn check_numbers(load: &Load, rooms: u32, publishers: u16, procs: Option<u32>) -
 
 #[expect(clippy::disallowed_methods, reason = "load comes from machines that have a C library")]
 fn resolve(url: &str) -> Result<Vec<SocketAddr>, UsageError> {
-    let rest = url.strip_prefix("http://").ok_or_else(|| UsageError::Url(url.to_owned()))?;
+    let lowercase = url.trim().to_ascii_lowercase();
+    if lowercase.starts_with("https://") || lowercase.starts_with("wss://") {
+        return Err(UsageError::Tls(url.to_owned()));
+    }
+    let rest = lowercase.strip_prefix("http://").ok_or_else(|| UsageError::Url(url.to_owned()))?;
     let address = rest.trim_end_matches('/');
     if address.contains('/') || !address.contains(':') {
         return Err(UsageError::Url(url.to_owned()));

@@ -267,6 +267,15 @@ fn what_is_written_to_the_file_of_marks_is_in_the_report() {
 }
 
 #[test]
+fn a_server_that_needs_another_dialect_or_rule_is_explained() {
+    for (fault, code, advice) in [(Fault::IgnoreJoins, 3, "--dialect"), (Fault::MembersOnly, 99, "allow_publish")] {
+        let output = loadtest(&format!("run broadcast --target http://{} --members 2 --duration 1s", serve(fault)));
+        let text = String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned();
+        assert!(output.status.code() == Some(code) && text.contains(advice), "{text}");
+    }
+}
+
+#[test]
 fn a_server_that_refuses_everybody_is_exit_code_three() {
     let target = format!("http://{}", serve(Fault::RefuseConnect));
     let output = loadtest(&format!("run broadcast --target {target} --members 2 --duration 1s"));

@@ -86,6 +86,16 @@ impl Dialect {
         }
     }
 
+    /// Explains that the server acknowledges no join.
+    pub(crate) fn unanswered_join(&self) -> String {
+        let event = match self {
+            Dialect::Room | Dialect::Volatile | Dialect::Unacked => "room:join",
+            Dialect::Emit { join, .. } => join,
+            Dialect::Nats => "SUB",
+        };
+        format!("`{event}` is not answered; name the server's own events with --dialect emit:JOIN,PUBLISH")
+    }
+
     /// The packet that connects to `namespace`.
     pub(super) fn connect_packet(&self, namespace: &str) -> Vec<u8> {
         match self {
@@ -170,12 +180,15 @@ impl std::str::FromStr for Dialect {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Dialect, String> {
-        let emit = text.strip_prefix("emit:").and_then(|names| names.split_once(','));
+        let text = text.trim();
+        let names = text.split_once(':').filter(|(word, _)| word.eq_ignore_ascii_case("emit"));
+        let emit =
+            names.and_then(|(_, names)| names.split_once(',')).map(|(join, publish)| (join.trim(), publish.trim()));
         match emit {
-            _ if text == "room" => Ok(Dialect::Room),
-            _ if text == "volatile" => Ok(Dialect::Volatile),
-            _ if text == "unacked" => Ok(Dialect::Unacked),
-            _ if text == "nats" => Ok(Dialect::Nats),
+            _ if text.eq_ignore_ascii_case("room") => Ok(Dialect::Room),
+            _ if text.eq_ignore_ascii_case("volatile") => Ok(Dialect::Volatile),
+            _ if text.eq_ignore_ascii_case("unacked") => Ok(Dialect::Unacked),
+            _ if text.eq_ignore_ascii_case("nats") => Ok(Dialect::Nats),
             Some((join, publish)) if !join.is_empty() && !publish.is_empty() => {
                 Ok(Dialect::Emit { join: join.to_owned(), publish: publish.to_owned() })
             }

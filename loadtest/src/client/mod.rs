@@ -59,7 +59,7 @@ impl Transport {
 
     /// The transport of this name.
     pub(crate) fn from_name(name: &str) -> Option<Transport> {
-        Transport::ALL.into_iter().find(|transport| transport.name() == name)
+        Transport::ALL.into_iter().find(|transport| transport.name().eq_ignore_ascii_case(name))
     }
 
     /// Sockets that a client takes at most.

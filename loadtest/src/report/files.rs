@@ -65,7 +65,7 @@ impl Written {
     /// # Errors
     /// It cannot be read or is none.
     pub(crate) fn read(path: &Path) -> Result<Written, FileError> {
-        let text = std::fs::read_to_string(path).map_err(|error| FileError::Io { path: path.to_owned(), error })?;
+        let text = crate::input::read_text(path).map_err(|error| FileError::Io { path: path.to_owned(), error })?;
         Written::parse(text).map_err(|reason| FileError::Other { path: path.to_owned(), reason })
     }
 }

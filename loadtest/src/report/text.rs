@@ -168,6 +168,10 @@ fn write_step(out: &mut String, settings: &Settings, step: &Step) -> std::fmt::R
         step.unanswered,
         if step.refusals.is_empty() { String::new() } else { format!("  {:?}", step.refusals) },
     )?;
+    if ["not_member", "forbidden", "unauthorized"].iter().any(|code| step.refusals.contains_key(*code)) {
+        let rule = r#"allow_publish = "anonymous" ("authenticated" with a token in --auth)"#;
+        writeln!(out, "              publishers do not join their rooms: the server needs {rule}")?;
+    }
     writeln!(
         out,
         "  deliveries  {}  ({}/s)  lost {}  duplicated {}  reordered {}  foreign {}  disconnects {}",

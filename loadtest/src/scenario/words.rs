@@ -5,11 +5,16 @@ use std::str::FromStr;
 use std::time::Duration;
 
 use serde::de::Error as _;
+use serde::de::value::StringDeserializer;
 use serde::{Deserialize, Deserializer};
 
 /// Numbers of members to measure, in this order; never empty, never zero.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Steps(pub(crate) Vec<u32>);
+pub(crate) struct Steps {
+    pub(crate) members: Vec<u32>,
+    /// The text could also be one number with a thousands separator, as `2,500` could.
+    pub(crate) ambiguous: bool,
+}
 
 /// A JSON object that clients show when they connect; may hold a secret, so it is shown nowhere.
 #[derive(Clone, PartialEq, Eq)]
@@ -19,15 +24,23 @@ impl FromStr for Steps {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Steps, String> {
-        let number = |part: &str| part.trim().parse().ok().filter(|members| *members > 0);
+        // A group with a leading zero, as in `1,050`, can only be part of a larger number.
+        let number =
+            |part: &str| part.trim().parse().ok().filter(|members| *members > 0 && !part.trim().starts_with('0'));
         let steps: Option<Vec<u32>> = text.split(',').map(number).collect();
-        steps.map(Steps).ok_or_else(|| format!("`{text}` is no number of members, nor several with commas between"))
+        let members = steps.ok_or_else(|| {
+            format!("`{text}` is no number of members, nor several with commas between; use no thousands separators")
+        })?;
+        let groups = text.trim().split_once(',');
+        let ambiguous =
+            groups.is_some_and(|(high, low)| high.len() <= 3 && low.len() == 3 && low.parse::<u32>().is_ok());
+        Ok(Steps { members, ambiguous })
     }
 }
 
 impl fmt::Display for Steps {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let numbers: Vec<String> = self.0.iter().map(ToString::to_string).collect();
+        let numbers: Vec<String> = self.members.iter().map(ToString::to_string).collect();
         f.write_str(&numbers.join(","))
     }
 }
@@ -50,25 +63,52 @@ impl fmt::Debug for Auth {
 
 /// A value as a file may write it: `500` and `"500"` are the same.
 #[derive(Deserialize)]
-#[serde(untagged)]
+#[serde(untagged, expecting = "expected a string, a whole number or a list of whole numbers")]
 enum Plain {
     Whole(i64),
     Text(String),
+    List(Vec<i64>),
+}
+
+impl Plain {
+    /// The value as it would be written on the command line.
+    fn into_text(self) -> String {
+        match self {
+            Plain::Whole(number) => number.to_string(),
+            Plain::Text(text) => text,
+            Plain::List(numbers) => numbers.iter().map(ToString::to_string).collect::<Vec<_>>().join(", "),
+        }
+    }
 }
 
 /// Reads what the command line would read from the same text.
 pub(super) fn written<'de, D: Deserializer<'de>, T: FromStr<Err: fmt::Display>>(
     input: D,
 ) -> Result<Option<T>, D::Error> {
-    let text = match Plain::deserialize(input)? {
-        Plain::Whole(number) => number.to_string(),
-        Plain::Text(text) => text,
-    };
-    text.parse().map(Some).map_err(D::Error::custom)
+    Plain::deserialize(input)?.into_text().parse().map(Some).map_err(D::Error::custom)
 }
 
 /// The same for a length of time.
 pub(super) fn duration<'de, D: Deserializer<'de>>(input: D) -> Result<Option<Duration>, D::Error> {
-    let text = String::deserialize(input)?;
-    humantime::parse_duration(&text).map(Some).map_err(|error| D::Error::custom(format!("`{text}`: {error}")))
+    crate::input::duration(&Plain::deserialize(input)?.into_text()).map(Some).map_err(D::Error::custom)
+}
+
+/// The same for one of a fixed set of words, in any letter case.
+pub(super) fn choice<'de, D: Deserializer<'de>, T: Deserialize<'de>>(input: D) -> Result<Option<T>, D::Error> {
+    let word = String::deserialize(input)?.trim().to_lowercase();
+    T::deserialize(StringDeserializer::new(word)).map(Some)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_thousands_separator_is_noticed() {
+        let ambiguous = |text: &str| text.parse::<Steps>().ok().map(|steps| steps.ambiguous);
+        assert_eq!(
+            ["2,500", "2, 500", "1000,2000", "1,050", "1,000"].map(ambiguous),
+            [Some(true), Some(false), Some(false), None, None]
+        );
+    }
 }

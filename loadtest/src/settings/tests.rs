@@ -89,6 +89,16 @@ fn what_makes_no_sense_is_refused() {
 }
 
 #[test]
+fn letter_case_is_ignored_and_tls_and_months_are_named() {
+    let typed = "run broadcast --target HTTP://127.0.0.1:3000 --transport WebSocket --dialect Room --reconnect Never";
+    assert_eq!(check(&format!("{typed} --duration 5S")).unwrap().plan.to_string(), "0..1000@1s, hold 5s");
+    for flag in ["--duration 1M", "--churn 1M", "--plan 0..1@1M"] {
+        assert!(check(&format!("{typed} {flag}")).unwrap_err().contains("minutes"), "{flag}");
+    }
+    assert!(check("run broadcast --target https://127.0.0.1:3000").unwrap_err().contains("TLS"));
+}
+
+#[test]
 fn a_name_stands_for_each_of_its_servers_once() {
     let parsed = |texts: &[&str]| texts.iter().map(|text| text.parse().unwrap()).collect::<Vec<SocketAddr>>();
     let found = parsed(&["10.0.0.2:1", "[fd00::2]:1", "10.0.0.1:1", "10.0.0.2:1"]);

@@ -17,6 +17,8 @@ const TICK_NS: u64 = 1_000_000_000;
 const HANDSHAKE_NS: u64 = 10_000_000_000;
 /// A join without an answer is asked again after this.
 const JOIN_AGAIN_NS: u64 = 2_000_000_000;
+/// A server that has acknowledged no join at all after this long does not know the event.
+const FIRST_JOIN_NS: u64 = 5_000_000_000;
 /// With everything there, how long to look out for duplicates.
 const QUIET_COMPLETE_NS: u64 = 150_000_000;
 /// With something missing, how long nothing must come before it counts as lost.
@@ -129,6 +131,12 @@ impl Worker {
         for index in 0..self.peers.len() {
             let peer = &mut self.peers[index];
             let waited = now_ns.saturating_sub(peer.since_ns);
+            if peer.state == State::Joining
+                && waited > FIRST_JOIN_NS
+                && let Some(growth) = self.growth.as_mut().filter(|growth| growth.awaits_first_join())
+            {
+                return growth.abandon(&self.spec.dialect.unanswered_join());
+            }
             match peer.state {
                 State::Connecting | State::Joining if waited > HANDSHAKE_NS => {
                     self.handle_gone(index, "handshake took too long", now_ns);

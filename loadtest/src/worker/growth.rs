@@ -135,6 +135,20 @@ impl Growth {
         }
     }
 
+    /// Whether this is the first ramp and no join has been acknowledged yet.
+    pub(super) fn awaits_first_join(&self) -> bool {
+        self.from == 0 && self.history.is_none()
+    }
+
+    /// Ends the ramp early: every peer that is not ready yet fails for this reason.
+    pub(super) fn abandon(&mut self, reason: &str) {
+        let unfinished = self.total() - self.done + self.under_way + self.again.len();
+        self.failed += u32::try_from(unfinished).unwrap_or(u32::MAX);
+        self.reasons.insert(reason.to_owned(), unfinished as u64);
+        (self.done, self.under_way) = (self.total(), 0);
+        self.again.clear();
+    }
+
     /// Whether everyone was started and is ready or has given up.
     pub(super) fn is_done(&self) -> bool {
         self.done == self.total() && self.under_way == 0 && self.again.is_empty()

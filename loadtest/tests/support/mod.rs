@@ -37,6 +37,10 @@ pub(crate) enum Fault {
     RefuseConnect,
     /// More than ten messages in a quarter of a second are refused.
     Overload,
+    /// No join is acknowledged, as by a server that does not know the event.
+    IgnoreJoins,
+    /// Message 3 is refused because its publisher is not in the room.
+    MembersOnly,
 }
 
 /// The message that the fault hits.
@@ -85,7 +89,7 @@ fn serve_one(mut stream: TcpStream, fault: Fault, room: &Mutex<Room>) -> Option<
             say(&mut stream, r#"40{"sid":"s"}"#)?;
             // A heartbeat right away: a client that did not answer it would be noticed below.
             say(&mut stream, "2")?;
-        } else if packet != "3" {
+        } else if packet != "3" && fault != Fault::IgnoreJoins {
             handle_event(&mut stream, &packet, fault, room)?;
         }
     }
@@ -130,6 +134,9 @@ fn publish(room: &mut Room, payload: &str, fault: Fault) -> Option<Value> {
     let now = Instant::now();
     room.recent.retain(|at| now.duration_since(*at) < BUSY.1);
     let busy = fault == Fault::Overload && room.recent.len() >= BUSY.0;
+    if hit && fault == Fault::MembersOnly {
+        return Some(json!({"ok": false, "code": "not_member", "message": "members only"}));
+    }
     if busy {
         return Some(json!({"ok": false, "code": "overloaded", "message": "busy"}));
     }

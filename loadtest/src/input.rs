@@ -1,0 +1,59 @@
+//! Reads durations and text files as people type and save them. What is ambiguous is refused, not guessed.
+
+use std::io;
+use std::path::Path;
+use std::time::Duration;
+
+/// The UTF-8 byte order mark.
+pub(crate) const BOM: &str = "\u{feff}";
+
+/// Parses a duration such as `30s` or `1h 30min`, in any letter case.
+///
+/// # Errors
+/// It is no duration, or it has the unit `M`, which the parser takes for months.
+pub(crate) fn duration(text: &str) -> Result<Duration, String> {
+    if text.split(|c: char| !c.is_alphabetic()).any(|unit| unit == "M") {
+        return Err(format!("`{text}`: the unit M is ambiguous; write m or min for minutes"));
+    }
+    humantime::parse_duration(&text.trim().to_lowercase()).map_err(|error| format!("`{text}`: {error}"))
+}
+
+/// Reads a UTF-8 file without its byte order mark, with `\n` as line end.
+///
+/// # Errors
+/// It cannot be read, or has another encoding.
+pub(crate) fn read_text(path: &Path) -> io::Result<String> {
+    let bytes = std::fs::read(path)?;
+    let encoded_as = |name| io::Error::new(io::ErrorKind::InvalidData, format!("it is {name}; save it as UTF-8"));
+    if bytes.starts_with(b"\xff\xfe") || bytes.starts_with(b"\xfe\xff") || bytes.iter().take(2).any(|byte| *byte == 0) {
+        return Err(encoded_as("saved as UTF-16"));
+    }
+    let text = String::from_utf8(bytes).map_err(|_| encoded_as("not UTF-8 text"))?;
+    Ok(text.trim_start_matches(BOM).replace("\r\n", "\n").replace('\r', "\n"))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn units_may_be_capitals_but_m_is_never_a_month() {
+        for text in ["90s", " 90 S ", "1MIN 30SEC", "90000MS"] {
+            assert_eq!(duration(text), Ok(Duration::from_secs(90)), "{text}");
+        }
+        for text in ["1M", "1 M", "1M30s", "1H30M"] {
+            assert!(duration(text).unwrap_err().contains("minutes"), "{text}");
+        }
+    }
+
+    #[test]
+    fn a_file_from_another_system_reads_the_same_or_names_its_encoding() {
+        let file = tempfile::NamedTempFile::new().unwrap();
+        let read = |bytes: &[u8]| {
+            std::fs::write(file.path(), bytes).unwrap();
+            read_text(file.path()).unwrap_or_else(|error| error.to_string())
+        };
+        assert_eq!(read("\u{feff}a\r\nb\rc\n".as_bytes()), "a\nb\nc\n");
+        assert!(read(b"\xff\xfea\0").contains("UTF-16") && read(b"a\0b\0").contains("UTF-16"));
+    }
+}
