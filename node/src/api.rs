@@ -12,6 +12,7 @@
 mod access;
 mod answer;
 mod batch;
+mod body;
 mod calls;
 mod cluster;
 mod drain;
@@ -118,12 +119,13 @@ fn router(state: State) -> Router {
 
 /// The calls of the table.
 fn api() -> Router<Shared> {
-    let mut router = Router::new();
+    let (mut router, bodies) = (Router::new(), body::Bodies::new());
     for call in CALLS {
+        let bodies = bodies.clone();
         // Every method of the table is one that can be routed.
         let method = MethodFilter::try_from(call.method.clone()).unwrap_or(MethodFilter::GET);
         let answer = move |Extract(state): Extract<Shared>, Extension(holder): Extension<Holder>, path, request| {
-            call.answer(Caller { state, holder }, path, request)
+            call.answer(Caller { state, holder }, bodies, path, request)
         };
         router = router.route(call.path, on(method, answer));
     }

@@ -28,6 +28,10 @@ use xxhash_rust::xxh3::xxh3_64;
 
 use crate::envelope;
 
+mod lines;
+
+pub(crate) use lines::Records;
+
 /// The layout of this version.
 const FORMAT: u64 = 1;
 
@@ -141,6 +145,8 @@ fn message(record: &Record) -> Option<String> {
     let item = envelope::item(&frame).unwrap_or_else(|| {
         json!({ "offset": frame.n, "epoch": envelope::epoch(frame.lineage), "time_ms": frame.time_ms }).to_string()
     });
+    // Arguments are raw JSON, which may have line breaks between its tokens.
+    let item = item.replace(['\n', '\r'], "");
     let place = json!({ "namespace": frame.room.namespace(), "room": frame.room.room() }).to_string();
     let bytes = json!({ "frame": STANDARD.encode(&record.body), "sum": sum(&record.body) }).to_string();
     Some(format!("{{{},{},{}}}", inside(&place), inside(&item), inside(&bytes)))

@@ -18,15 +18,13 @@ use std::{
 
 use arc_swap::ArcSwap;
 use http::{HeaderName, header};
-use serde::Deserialize;
-use tokio::sync::Notify;
 
 use crate::{
     clock,
     config::{Algorithm, Auth, Config, Jwt, KeySet, StoreKind},
     context::Context,
     facts,
-    handler::{Code, Grant, Handshake, Identity, Refused},
+    handler::{Code, Grant, Handshake, Identity, Refused, SavedHandshake},
     metrics::{Hook, Metrics, TokenResult},
     names::Names,
     policy::Capability,
@@ -34,24 +32,28 @@ use crate::{
 };
 
 mod claims;
+mod credentials;
 mod desk;
 pub(crate) mod issuer;
 mod jws;
 mod keys;
+mod public_key;
 mod revoked;
 mod revoking;
 #[cfg(test)]
 mod tests;
 
-pub(crate) use claims::Claims;
+pub(crate) use claims::{Claims, MILLISECONDS};
+pub(crate) use credentials::bare;
 pub(crate) use desk::Desk;
 use issuer::Issuer;
 pub(crate) use jws::{seal, unproven};
+use keys::Found;
 pub(crate) use keys::Keys;
 pub(crate) use revoked::Revoked;
 use revoked::{Span, Whose};
 
-/// See the module.
+/// Authenticates clients by their tokens.
 pub(crate) struct Gate {
     auth: ArcSwap<Auth>,
     /// Who shows no token is put to the application (`hooks`), which says whether he may enter.
@@ -60,14 +62,19 @@ pub(crate) struct Gate {
     keys: Option<ArcSwap<Keys>>,
     /// Who publishes them, if they are in no file.
     issuer: Option<Issuer>,
-    /// Somebody showed a token whose key is not known.
-    unknown_key: Notify,
+    /// `limits.connect_bytes`.
+    token_bytes_max: AtomicUsize,
     revoked: RwLock<Revoked>,
     names: Names,
     /// Rooms that one may be taken into.
     rooms_max: AtomicUsize,
     metrics: Arc<Metrics>,
 }
+
+/// A fetch of the issuer's keys that a client waits for.
+pub(crate) trait KeyFetch: Future<Output = Result<(), BadToken>> + 'static {}
+
+impl<F: Future<Output = Result<(), BadToken>> + 'static> KeyFetch for F {}
 
 /// Why a token does not count. `Display` is for its client.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -78,8 +85,8 @@ pub(crate) enum BadToken {
     Revoked,
     #[error("token revoked, or issued since: it does not say when (iat)")]
     Undated,
-    #[error("token invalid: longer than {} bytes", jws::TOKEN_BYTES_MAX)]
-    TooLong,
+    #[error("token invalid: longer than {0} bytes (limits.connect_bytes)")]
+    TooLong(usize),
     #[error("token invalid: not a JWT in its compact form")]
     Malformed,
     #[error("token invalid: not signed with {}", .0.as_str())]
@@ -96,6 +103,10 @@ pub(crate) enum BadToken {
     Claims(Cow<'static, str>),
     #[error("token invalid: not valid yet (nbf)")]
     Early,
+    #[error("token invalid: issued in the future (iat); check the issuer's clock")]
+    IssuedInFuture,
+    #[error("token invalid: a time is in milliseconds, and must be in seconds ({0})")]
+    Milliseconds(&'static str),
     #[error("token invalid: meant for another audience (aud)")]
     Audience,
     #[error("token invalid: from another issuer (iss)")]
@@ -108,7 +119,7 @@ impl BadToken {
     /// Whether one of our issuers made it, so that its client was not guessing.
     fn is_genuine(&self) -> bool {
         match self {
-            BadToken::TooLong
+            BadToken::TooLong(_)
             | BadToken::Malformed
             | BadToken::Algorithm(_)
             | BadToken::Critical
@@ -120,6 +131,8 @@ impl BadToken {
             | BadToken::Undated
             | BadToken::Claims(_)
             | BadToken::Early
+            | BadToken::IssuedInFuture
+            | BadToken::Milliseconds(_)
             | BadToken::Audience
             | BadToken::Issuer
             | BadToken::Lifetime => true,
@@ -155,7 +168,8 @@ impl Gate {
         let (revoked, rooms_max) = (RwLock::new(revoked), config.limits.rooms_per_socket.into());
         let asks = config.backend.hooks.has(Hook::Connect);
         let auth = ArcSwap::from_pointee(auth);
-        Ok(Gate { auth, asks, keys, issuer, unknown_key: Notify::new(), revoked, names, rooms_max, metrics })
+        let token_bytes_max = config.limits.connect_bytes.bytes().into();
+        Ok(Gate { auth, asks, keys, issuer, token_bytes_max, revoked, names, rooms_max, metrics })
     }
 
     /// Where everybody enters.
@@ -167,7 +181,7 @@ impl Gate {
             asks: false,
             keys: None,
             issuer: None,
-            unknown_key: Notify::new(),
+            token_bytes_max: 16_384.into(),
             revoked: RwLock::default(),
             names: Names::new(256, "room:"),
             rooms_max: 128.into(),
@@ -185,6 +199,7 @@ impl Gate {
     pub(crate) fn renew(&self, config: &Config) {
         self.auth.store(Arc::new(config.auth.clone()));
         self.rooms_max.store(config.limits.rooms_per_socket, Ordering::Relaxed);
+        self.token_bytes_max.store(config.limits.connect_bytes.bytes(), Ordering::Relaxed);
     }
 
     /// Whether tokens are taken at all.
@@ -194,7 +209,7 @@ impl Gate {
 
     /// Whom the token of a client names that wants to enter; `None` = it shows none.
     pub(crate) fn identify(&self, client: &Handshake<'_>) -> Result<Option<Identity>, Refused> {
-        let shown = if self.takes_tokens() { self.shown(client)? } else { None };
+        let shown = if self.takes_tokens() { credentials::token_of(client, &self.auth.load())? } else { None };
         shown.map(|token| self.verify(&token, clock::wall_ms())).transpose()
     }
 
@@ -210,8 +225,8 @@ impl Gate {
     /// Whom a token names, if it counts at this time.
     pub(crate) fn verify(&self, token: &str, now_ms: u64) -> Result<Identity, Refused> {
         let keys = self.keys.as_ref().ok_or(BadToken::UnknownKey)?;
-        let identity = judge(token, &keys.load(), &self.auth.load().jwt, now_ms).and_then(|claims| {
-            let identity = self.identity(claims)?;
+        let identity = within_limit(bare(token), self.token_bytes_max.load(Ordering::Relaxed)).and_then(|token| {
+            let identity = self.identity(judge(token, &keys.load(), &self.auth.load().jwt, now_ms)?, now_ms)?;
             self.revoked().judge(&identity)?;
             Ok(identity)
         });
@@ -223,21 +238,43 @@ impl Gate {
             Err(_) => TokenResult::Invalid,
         };
         self.metrics.tokens.of(result).inc();
-        if identity.as_ref().is_err_and(|why| *why == BadToken::UnknownKey) {
-            self.unknown_key.notify_one();
-        }
         Ok(identity?)
     }
 
-    /// Takes over other keys; whether they are others.
-    fn take_keys(&self, found: Keys) -> bool {
-        let is_new = self.keys.as_ref().filter(|keys| found != **keys.load());
-        is_new.map(|keys| keys.store(Arc::new(found))).is_some()
+    /// If the client's token needs a key that the issuer may have published since the last fetch: a copy of the handshake, and
+    /// the fetch to wait for before the token is verified.
+    pub(crate) fn defer(&self, client: &Handshake<'_>) -> Option<(SavedHandshake, impl KeyFetch + use<>)> {
+        let issuer = self.issuer.as_ref()?;
+        credentials::token_of(client, &self.auth.load()).ok()?.filter(|token| self.lacks_key_for(token))?;
+        let saved = SavedHandshake::new(client);
+        // The gateway holds another copy of `auth` meanwhile.
+        let fetch = issuer.refetch(2 * saved.bytes());
+        Some((saved, fetch))
     }
 
-    /// Whether tokens are taken and none could be checked.
+    /// Requests a fetch of the issuer's keys if `token` needs one. The caller holds `bytes` of memory while it waits.
+    pub(crate) fn fetch_key_for(&self, token: &str, bytes: usize) -> Option<impl KeyFetch + use<>> {
+        self.issuer.as_ref().filter(|_| self.lacks_key_for(bare(token))).map(|issuer| issuer.refetch(bytes))
+    }
+
+    fn lacks_key_for(&self, token: &str) -> bool {
+        token.len() <= self.token_bytes_max.load(Ordering::Relaxed)
+            && self.keys.as_ref().is_some_and(|keys| jws::lacks_key(token, &keys.load()))
+    }
+
+    /// Replaces the keys; returns whether they changed.
+    fn take_keys(&self, Found { keys: found, problem }: Found) -> bool {
+        let Some(keys) = self.keys.as_ref().filter(|keys| found != **keys.load()) else { return false };
+        keys.store(Arc::new(found));
+        if let Some(problem) = problem {
+            tracing::error!(%problem, "tokens are refused unless their key is in the new set");
+        }
+        true
+    }
+
+    /// Whether tokens are accepted, but the issuer's keys have not been fetched yet.
     fn lacks_keys(&self) -> bool {
-        self.keys.as_ref().is_some_and(|keys| keys.load().is_empty())
+        self.keys.as_ref().is_some_and(|keys| keys.load().is_pending())
     }
 
     /// What is revoked.
@@ -249,8 +286,8 @@ impl Gate {
         self.revoked.write().unwrap_or_else(PoisonError::into_inner)
     }
 
-    fn identity(&self, claims: Claims) -> Result<Identity, BadToken> {
-        let rooms = claims.rooms.unwrap_or_default();
+    fn identity(&self, claims: Claims, now_ms: u64) -> Result<Identity, BadToken> {
+        let rooms: Vec<String> = claims.rooms.into_iter().flatten().map(String::from).collect();
         let rooms_max = self.rooms_max.load(Ordering::Relaxed);
         if rooms.len() > rooms_max {
             return Err(BadToken::Claims(format!("rooms: a socket may be in {rooms_max}").into()));
@@ -262,49 +299,27 @@ impl Gate {
         let own = rooms.iter().map(|room| Capability::to_join(room));
         let grant = Grant {
             expires_at: claims.exp.0,
-            issued_at: claims.iat.map(|issued| issued.0),
-            token: claims.jti,
+            // If the issuer's clock is ahead, a revocation must still close this connection.
+            issued_at: claims.iat.map(|issued| issued.0.min(now_ms / 1_000)),
+            token: claims.jti.map(String::from),
             capabilities: own.chain(claims.caps.into_iter().flatten()).collect(),
             rooms: rooms.into(),
         };
         let identity = Identity::user(claims.sub);
         Ok(Identity { info: claims.info, grant: Some(Arc::new(grant)), ..identity })
     }
+}
 
-    /// The token that a client shows: the first of the places where one may be that has one.
-    fn shown(&self, client: &Handshake<'_>) -> Result<Option<String>, Refused> {
-        if let Some(token) = client.auth.map(in_auth).transpose()?.flatten() {
-            return Ok(Some(token));
-        }
-        let bearer = client.header(header::AUTHORIZATION.as_str()).and_then(bearer);
-        let auth = self.auth.load();
-        let cookie = || client.cookie(auth.cookie.as_deref()?);
-        Ok(bearer.or_else(cookie).filter(|token| !token.is_empty()).map(str::to_owned))
-    }
+/// The token, unless it is longer than `limits.connect_bytes`.
+pub(crate) fn within_limit(token: &str, bytes_max: usize) -> Result<&str, BadToken> {
+    if token.len() > bytes_max { Err(BadToken::TooLong(bytes_max)) } else { Ok(token) }
 }
 
 /// What a token claims, if one of the keys signed it and it counts at this time.
 pub(crate) fn judge(token: &str, keys: &Keys, wanted: &Jwt, now_ms: u64) -> Result<Claims, BadToken> {
-    let claims = Claims::read(&jws::open(token, keys)?)?;
+    let claims = Claims::read(&jws::open(token, keys)?, &wanted.user_claim)?;
     claims.judge(wanted, now_ms)?;
     Ok(claims)
-}
-
-/// The `token` in the object that a client sends along.
-fn in_auth(auth: &str) -> Result<Option<String>, Refused> {
-    #[derive(Deserialize)]
-    struct Shown {
-        token: Option<String>,
-    }
-    let wrong = |_| Refused::new(Code::Unauthorized, "token invalid: auth.token has to be one text");
-    let Shown { token } = serde_json::from_str(auth).map_err(wrong)?;
-    Ok(token.filter(|token| !token.is_empty()))
-}
-
-/// What stands behind `Bearer` (RFC 6750, 2.1).
-fn bearer(line: &str) -> Option<&str> {
-    let (scheme, token) = line.split_once(' ')?;
-    scheme.eq_ignore_ascii_case("bearer").then(|| token.trim())
 }
 
 /// Keeps the keys those of the files, or of the issuer, for as long as the node lives.
@@ -316,6 +331,6 @@ pub(crate) async fn watch(context: &Context) {
     if !gate.takes_tokens() {
         return std::future::pending().await;
     }
-    let look = async || Ok(gate.take_keys(Keys::read(&gate.auth.load().jwt)?));
+    let look = async || Ok(gate.take_keys(Keys::reread(&gate.auth.load().jwt)?));
     reload::watch("the keys of tokens", &context.metrics.token_key_reloads, look).await;
 }

@@ -9,11 +9,12 @@ use std::{str::FromStr, sync::Arc};
 use serde_json::json;
 
 use crate::{
+    auth::BadToken,
     config::{Class, Relay},
     envelope,
     handler::{
-        Ack, Admission, Decision, Departure, Event, Handled, Handler, Handshake, ID_BYTES_MAX, Join, Layer, Message,
-        Node, Page, Publish, Refused, Socket,
+        Ack, Admission, Decision, Departure, Event, Handled, Handler, Handshake, ID_BYTES_MAX, Join, Later, Layer,
+        Message, Node, Page, Publish, Refused, Socket,
     },
     names::Names,
     policy::Action,
@@ -21,9 +22,10 @@ use crate::{
 };
 
 mod args;
+mod fields;
 mod permission;
 
-use args::{HistoryArgs, JoinArgs, PublishArgs, RefreshArgs, Replay, RoomArgs, publish_args, read, relayed, with_past};
+use args::{HistoryArgs, JoinArgs, PublishArgs, Replay, publish_args, relayed, room_of, token_of, with_past};
 use permission::{Unmet, is_own};
 
 /// The event that brings a newer token. Its name does not follow `socketio.builtin_prefix`.
@@ -111,9 +113,8 @@ impl Builtin {
         ack: &mut Option<Ack>,
         decided: Option<Decision>,
     ) -> Result<(), Unmet> {
-        let JoinArgs { room, history, replay, presence, positions } = read(event)?;
+        let JoinArgs { room, history, replay, presence, positions } = JoinArgs::read(event)?;
         self.check_room(socket, &room)?;
-        let presence = presence == Some(true);
         if history.is_some() {
             self.check_history(socket)?;
         }
@@ -126,13 +127,13 @@ impl Builtin {
         self.may_join(socket, decision, &room, wants_history, presence)?;
         let join = if replay == Some(Replay::Events) { join.replayed() } else { join };
         let join = if presence { join.present() } else { join };
-        let join = if positions == Some(true) { join.positions() } else { join };
+        let join = if positions { join.positions() } else { join };
         socket.join(join.asked())?.answer(ack.take());
         Ok(())
     }
 
     fn leave(&self, socket: &mut Socket<'_>, event: &Event<'_>, ack: &mut Option<Ack>) -> Result<(), Refused> {
-        let RoomArgs { room } = read(event)?;
+        let room = room_of(event)?;
         self.check_room(socket, &room)?;
         if is_own(socket, &room) {
             return Err(Refused::forbidden("room: is one's own, and cannot be left"));
@@ -151,7 +152,11 @@ impl Builtin {
     ) -> Result<(), Unmet> {
         // First of all: a flood is not read, and no backend is asked about it.
         socket.check_in_time()?;
-        let PublishArgs { room, event: name, args, echo, volatile, id } = read(event)?;
+        let PublishArgs { room, room_is_null, event: name, args, echo, volatile, id } = PublishArgs::read(event)?;
+        if room_is_null {
+            self.may(socket, "", Action::Broadcast)?;
+            return Err(Refused::bad_request("room: is null; leave it out to publish to the whole namespace").into());
+        }
         if let Some(room) = &room {
             self.names.room(room).map_err(Refused::bad_request)?;
         }
@@ -171,7 +176,7 @@ impl Builtin {
         let publish = Publish { room: room.as_deref(), event: &name, args: &args, volatile };
         let decision = decided.unwrap_or_else(|| self.program.on_publish(socket, &publish));
         self.may_publish(socket, decision, publish.room)?;
-        let mut broadcast = socket.broadcast().id(&id);
+        let mut broadcast = socket.broadcast().id(&id).numeric_event(name.is_numeric());
         if let Some(room) = &room {
             broadcast = broadcast.to(room);
         }
@@ -186,7 +191,7 @@ impl Builtin {
     }
 
     fn history(&self, socket: &mut Socket<'_>, event: &Event<'_>, ack: &mut Option<Ack>) -> Result<(), Refused> {
-        let HistoryArgs { room, limit, since, epoch, reverse } = read(event)?;
+        let HistoryArgs { room, limit, since, epoch, reverse } = HistoryArgs::read(event)?;
         self.check_room(socket, &room)?;
         self.check_history(socket)?;
         let page = Page::asked(limit, (since, epoch.as_deref()), reverse)?;
@@ -196,7 +201,7 @@ impl Builtin {
     }
 
     fn presence(&self, socket: &mut Socket<'_>, event: &Event<'_>, ack: &mut Option<Ack>) -> Result<(), Refused> {
-        let RoomArgs { room } = read(event)?;
+        let room = room_of(event)?;
         self.check_room(socket, &room)?;
         self.check_presence(socket)?;
         self.may(socket, &room, Action::Presence)?;
@@ -219,13 +224,6 @@ impl Builtin {
                 Handled::Later(later.map(move |socket, handled| this.relayed(handled, socket, &event.shown())))
             }
         }
-    }
-
-    fn refresh(&self, socket: &mut Socket<'_>, event: &Event<'_>, ack: &mut Option<Ack>) -> Result<(), Refused> {
-        let RefreshArgs { token } = read(event)?;
-        socket.refresh(&token)?;
-        let answer = json!({"ok": true, "expires_at": socket.expires_at()});
-        answered(socket, ack, &answer.to_string())
     }
 
     /// Takes a socket into the rooms that its client's token names. It may be back in them already.
@@ -253,7 +251,8 @@ impl Builtin {
             rooms.first().map_or(Ok(()), |room| self.may(socket, room, Action::Publish))?;
             return done(socket, ack);
         }
-        let broadcast = allowed.iter().fold(socket.broadcast().volatile(), |broadcast, room| broadcast.to(room));
+        let broadcast = socket.broadcast().volatile().numeric_event(event.has_numeric_name());
+        let broadcast = allowed.iter().fold(broadcast, |broadcast, room| broadcast.to(room));
         broadcast.publish_read(event.name(), &args)?.answer(ack.take());
         Ok(())
     }
@@ -277,7 +276,12 @@ impl Handler for Builtin {
     }
 
     fn admit(&self, client: &Handshake<'_>) -> Admission {
-        self.program.admit(client)
+        let Some((saved, fetch)) = client.gate.defer(client) else { return self.program.admit(client) };
+        let program = self.program.clone();
+        Admission::Later(Later::new(fetch, move |socket, fetched| match fetched {
+            Ok(()) => program.admit(&saved.restore(socket.gate())),
+            Err(why) => Admission::Refuse(why.into()),
+        }))
     }
 
     fn on_connect(&self, socket: &mut Socket<'_>, auth: Option<&str>) {
@@ -287,11 +291,7 @@ impl Handler for Builtin {
 
     fn on_event(&self, socket: &mut Socket<'_>, event: &Event<'_>, ack: Option<Ack>) -> Handled {
         if event.name() == REFRESH && socket.takes_tokens() {
-            let mut ack = ack;
-            if let Err(why) = self.refresh(socket, event, &mut ack) {
-                socket.refuse(ack, &why);
-            }
-            return Handled::Yes;
+            return refresh(socket, event, ack);
         }
         if let Some(verb) = self.verb(event.name()) {
             return self.handle(verb, socket, event, ack, None);
@@ -322,6 +322,29 @@ impl Handler for Builtin {
 
     fn on_message(&self, message: Message) -> Option<Message> {
         self.program.on_message(message)
+    }
+}
+
+/// Handles `auth:refresh`. A token with an unknown key waits for the issuer's keys.
+fn refresh(socket: &mut Socket<'_>, event: &Event<'_>, ack: Option<Ack>) -> Handled {
+    let token = token_of(event);
+    let fetch = token.as_ref().ok().and_then(|token| socket.gate().fetch_key_for(token, token.len()));
+    let finish = move |socket: &mut Socket<'_>, fetched: Result<(), BadToken>| {
+        let mut ack = ack;
+        let done = token.and_then(|token| {
+            fetched?;
+            socket.refresh(&token)?;
+            let answer = json!({"ok": true, "expires_at": socket.expires_at()});
+            answered(socket, &mut ack, &answer.to_string())
+        });
+        if let Err(why) = done {
+            socket.refuse(ack, &why);
+        }
+        Handled::Yes
+    };
+    match fetch {
+        Some(fetch) => Handled::Later(Later::new(fetch, finish)),
+        None => finish(socket, Ok(())),
     }
 }
 

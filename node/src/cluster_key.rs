@@ -14,6 +14,7 @@ use mesh::{ClusterKey, ClusterKeys};
 use crate::{
     config::{previous_of, read_key_file},
     context::Context,
+    key_file::BOM,
     reload,
 };
 
@@ -30,7 +31,17 @@ pub(crate) fn read(path: &Path) -> Result<ClusterKeys, String> {
 }
 
 fn key(path: &Path) -> Result<ClusterKey, String> {
-    let bytes = read_key_file(path)?;
+    let mut bytes = read_key_file(path)?;
+    // Nodes of version 0.1.0 use a byte order mark as part of the key. Dropping it would split a cluster during its upgrade.
+    let saved = reload::read(path)?;
+    if saved.starts_with(BOM) {
+        static WARNED: std::sync::Once = std::sync::Once::new();
+        WARNED.call_once(|| {
+            let file = path.display();
+            tracing::warn!(%file, "the cluster key starts with a byte order mark (BOM); every node's copy must have it");
+        });
+        bytes = saved.trim_ascii().to_vec();
+    }
     ClusterKey::from_bytes(&bytes).map_err(|error| format!("{} is no cluster key: {error}", path.display()))
 }
 

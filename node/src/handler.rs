@@ -36,7 +36,7 @@ pub use protocol::{
 pub(crate) use self::{
     audience::{Audience, text},
     broadcast::ID_BYTES_MAX,
-    handshake::Headers,
+    handshake::{ENGINE_PARAMETERS, Headers, SavedHandshake},
     identity::Grant,
     later::Word,
     outcome::{Joined, Outcome, Shows, Then},

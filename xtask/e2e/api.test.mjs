@@ -290,12 +290,12 @@ describe("the HTTP API on three nodes", () => {
   test("whatever is sent, it is answered with what is wrong with it, and the node goes on", async () => {
     const deep = "[".repeat(200_000);
     const bodies = [
-      "", "{", "null", "[]", "5", '"x"', "{}", '{"room":5}', randomBytes(500), `{"room":"a","event":"x","args":${deep}`,
+      "", "{", "null", "[]", "5", '"x"', "{}", '{"room":true}', randomBytes(500), `{"room":"a","event":"x","args":${deep}`,
       `{"room":"a","event":"x","args":${deep}${deep.replaceAll("[", "]")}}`, '{"room":"a","event":"x","args":{}}',
       '{"room":"","event":"x"}', '{"room":"a","event":"connect"}', '{"room":"a\u0000","event":"x"}', '{"rooms":[],"event":"x"}',
       '{"room":"a","event":"x","args":[{"$base64":"*"}]}', '{"room":"a","rooms":["b"],"event":"x"}', '{"namespace":"x","event":"x"}',
       '{"namespace":"/nowhere","room":"a","event":"x"}', JSON.stringify({ room: "a", event: "x", args: ["x".repeat(1_100_000)] }),
-      JSON.stringify({ room: "a", event: "x", args: ["x".repeat(9_000_000)] }), JSON.stringify({ rooms: Array(65).fill("a"), event: "x" }),
+      JSON.stringify({ room: "a", event: "x", args: ["x".repeat(9_000_000)] }), JSON.stringify({ rooms: Array(2_049).fill("a"), event: "x" }),
       '{"room":"a","event":"x","id":"i","volatile":true}', '{"room":"a","rom":"b","event":"x"}',
     ];
     for (const name of ["publish", "emit", "join", "leave", "disconnect"]) {

@@ -93,7 +93,7 @@ describe("tokens, two processes", () => {
         [{ auth: { token: jwt.sign({ sub: "ann" }, "another secret", { expiresIn: 60, audience: "chat" }) } }, /^token invalid: wrong signature/],
         [{ auth: { token: jwt.sign({ sub: "ann" }, secret, { expiresIn: 60 }) } }, /^token invalid: .*\(aud\)/],
         [{ auth: { token: jwt.sign({ sub: "ann" }, null, { algorithm: "none" }) } }, /^token invalid: not signed with HS256/],
-        [{ auth: { token: "x".repeat(9_000) } }, /^token invalid: longer than 8192 bytes/],
+        [{ auth: { token: "x".repeat(9_000) } }, /^token invalid: not a JWT/],
       ];
       for (const [options, message] of cases) {
         const error = await why(options);
@@ -308,9 +308,8 @@ describe("tokens of an issuer with public keys, one process each", { concurrency
       await withNode("ES256", "JWKS", `http://127.0.0.1:${issuer.address().port}/jwks.json`, async (told) => {
         assert.equal(await told(first), "let in");
         assert.equal(await told(crossed), "token invalid: wrong signature");
-        assert.match(await told(second), /^token invalid: no key has the name/);
         keys = all;
-        await until(async () => (await told(second)) === "let in", 9_000, () => "the second key");
+        assert.deepEqual(await Promise.all([told(second), told(second)]), ["let in", "let in"]);
         assert.equal(asked, 2, "once at the start, and once for all who came with the unknown key");
       });
     } finally {

@@ -189,7 +189,7 @@ const contract = (parser) => (nodes) => {
   test("what is not a request is refused and the connection lives on", async () => {
     const [socket] = await pair();
     const room = freshRoom();
-    for (const bad of [undefined, null, 1, "room", [], {}, { room: "" }, { room: 7 }, { room: "a\u0001b" }]) {
+    for (const bad of [undefined, null, 1, "room", [], {}, { room: "" }, { room: true }, { room: "a\u0001b" }]) {
       await refused(socket, "room:join", bad, "bad_request");
     }
     await refused(socket, "room:join", { room: "x".repeat(257) }, "bad_request");

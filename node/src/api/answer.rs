@@ -58,6 +58,8 @@ impl<T: Serialize + JsonSchema, S: Stream<Item = T> + Send + 'static> Answer for
     fn write(self) -> Written {
         let line = |value: T| {
             let mut line = text(&value);
+            // Arguments are raw JSON, which may have line breaks between its tokens.
+            line.retain(|byte| !matches!(byte, b'\n' | b'\r'));
             line.push(b'\n');
             Ok::<_, std::convert::Infallible>(line)
         };

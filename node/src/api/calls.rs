@@ -7,7 +7,7 @@
 use std::{fmt::Display, time::Duration};
 
 use axum::{
-    body::{Body, Bytes, to_bytes},
+    body::Bytes,
     extract::{RawPathParams, Request},
     http::Method,
     response::{IntoResponse, Response},
@@ -21,6 +21,7 @@ use super::{
     access::Holder,
     answer::{Answer, Written},
     batch,
+    body::Bodies,
     openapi::Schemas,
     operate,
     refusal::Refusal,
@@ -28,13 +29,10 @@ use super::{
 };
 use crate::{
     config::{Role, nearest},
+    key_file::BOM,
     metrics::ApiResult,
 };
 
-/// Largest body. Binary arguments are a third longer in JSON, and a batch has many calls.
-pub(super) const BODY_BYTES_MAX: usize = 8 * 1024 * 1024;
-/// How long a body may take.
-const BODY_TIMEOUT: Duration = Duration::from_secs(10);
 /// How long a call may take. Each has a shorter patience of its own; this is for what nobody thought of.
 const CALL_TIMEOUT: Duration = Duration::from_secs(40);
 
@@ -138,11 +136,27 @@ impl Call {
     }
 
     /// Answers a request to its path.
-    pub(super) async fn answer(&self, caller: Caller, path: RawPathParams, request: Request) -> Response {
+    pub(super) async fn answer(
+        &self,
+        caller: Caller,
+        bodies: Bodies,
+        path: RawPathParams,
+        request: Request,
+    ) -> Response {
         let metrics = caller.state.metrics.clone();
         let answered = async {
             caller.holder.needs(self.role)?;
-            self.make(caller, self.given(&path, request).await?).await
+            let (head, body) = request.into_parts();
+            let query = head.uri.query().unwrap_or_default();
+            if !self.has_body() {
+                return self.make(caller, form(&path, query)).await;
+            }
+            let (body, _permit) = bodies.read(body, caller.state.node.max_payload()).await?;
+            // Ignoring `?room=` would publish to the whole namespace.
+            if !query.is_empty() {
+                return Err(Refusal::bad_request("a POST takes no query: put the parameters into the JSON body"));
+            }
+            self.make(caller, Given::Json(body)).await
         };
         let response = answered.await.into_response();
         let result = match response.status() {
@@ -168,26 +182,13 @@ impl Call {
     pub(super) fn has_body(&self) -> bool {
         self.method == Method::POST
     }
-
-    async fn given(&self, path: &RawPathParams, request: Request) -> Result<Given, Refusal> {
-        if self.has_body() {
-            return body(request.into_body()).await.map(Given::Json);
-        }
-        let path: Vec<(&str, &str)> = path.iter().collect();
-        let path = serde_urlencoded::to_string(path).unwrap_or_default();
-        let query = request.uri().query().unwrap_or_default();
-        Ok(Given::Form([&*path, query].join("&")))
-    }
 }
 
-async fn body(body: Body) -> Result<Bytes, Refusal> {
-    match timeout(BODY_TIMEOUT, to_bytes(body, BODY_BYTES_MAX)).await {
-        Ok(Ok(body)) => Ok(body),
-        Ok(Err(_)) => {
-            Err(Refusal::too_large(format!("the body did not come, or has more than {BODY_BYTES_MAX} bytes")))
-        }
-        Err(_) => Err(Refusal::bad_request("the body did not come in time")),
-    }
+/// The parameters in the path and the query, as one form.
+fn form(path: &RawPathParams, query: &str) -> Given {
+    let path: Vec<(&str, &str)> = path.iter().collect();
+    let path = serde_urlencoded::to_string(path).unwrap_or_default();
+    Given::Form([&*path, query].join("&"))
 }
 
 impl Given {
@@ -195,7 +196,7 @@ impl Given {
     pub(super) fn read<P: DeserializeOwned>(&self) -> Result<P, Refusal> {
         match self {
             Given::Json(json) if json.is_empty() => serde_json::from_slice(b"{}").map_err(wrong),
-            Given::Json(json) => serde_json::from_slice(json).map_err(wrong),
+            Given::Json(json) => serde_json::from_slice(json.strip_prefix(BOM).unwrap_or(json)).map_err(wrong),
             Given::Form(form) => serde_urlencoded::from_str(form).map_err(wrong),
         }
     }

@@ -8,7 +8,7 @@ use serde_json::value::RawValue;
 
 use super::{calls::Caller, refusal::Refusal};
 use crate::{
-    envelope,
+    envelope::{self, Name},
     handler::{Args, Speech},
     policy::USER_ROOM,
 };
@@ -33,16 +33,33 @@ pub(super) fn no_arguments() -> Args {
     Args::text("[]")
 }
 
+/// Distinguishes a field that is `null` (`Some(None)`) from one that is absent (`None`, by `#[serde(default)]`).
+pub(super) fn nullable<'de, D: Deserializer<'de>, T: Deserialize<'de>>(
+    input: D,
+) -> Result<Option<Option<T>>, D::Error> {
+    Option::deserialize(input).map(Some)
+}
+
+/// Reads a string or a number as text.
+pub(super) fn name<'de, D: Deserializer<'de>>(input: D) -> Result<String, D::Error> {
+    Name::deserialize(input).map(String::from)
+}
+
+/// As [`name`], for an optional field.
+pub(super) fn optional_name<'de, D: Deserializer<'de>>(input: D) -> Result<Option<String>, D::Error> {
+    Ok(Option::<Name>::deserialize(input)?.map(String::from))
+}
+
 /// One name, or several.
 #[derive(Deserialize, schemars::JsonSchema)]
-#[serde(untagged)]
+#[serde(untagged, expecting = "expected a room or a list of rooms")]
 pub(super) enum Names {
-    One(String),
-    Several(Vec<String>),
+    One(Name),
+    Several(Vec<Name>),
 }
 
 impl Names {
-    pub(super) fn as_slice(&self) -> &[String] {
+    pub(super) fn as_slice(&self) -> &[Name] {
         match self {
             Names::One(name) => std::slice::from_ref(name),
             Names::Several(names) => names,
@@ -54,8 +71,8 @@ impl Names {
 #[derive(Default)]
 pub(super) struct Whom {
     pub(super) socket: Option<String>,
-    pub(super) user: Option<String>,
-    pub(super) room: Option<String>,
+    pub(super) user: Option<Name>,
+    pub(super) room: Option<Name>,
 }
 
 impl Caller {
@@ -86,8 +103,8 @@ impl Caller {
             Whom { socket: Some(socket), user: None, room: None } => {
                 return Err(Refusal::bad_request(format!("socket: {socket:?} is the id of none, here or gone")));
             }
-            Whom { socket: None, user: Some(user), room: None } if !user.is_empty() => format!("{USER_ROOM}{user}"),
-            Whom { socket: None, user: None, room: Some(room) } => room,
+            Whom { socket: None, user: Some(user), room: None } if !user.is_empty() => [USER_ROOM, &user].concat(),
+            Whom { socket: None, user: None, room: Some(room) } => room.into(),
             Whom { socket: None, user: None, room: None } => return Ok(None),
             Whom { .. } => return Err(Refusal::bad_request("one of socket, user and room, and not empty")),
         };

@@ -6,8 +6,13 @@
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use super::{BoxFuture, calls::Caller, refusal::Refusal};
-use crate::policy::Action;
+use super::{
+    BoxFuture,
+    calls::Caller,
+    parameters::{name, optional_name},
+    refusal::Refusal,
+};
+use crate::{auth::MILLISECONDS, envelope::Name, policy::Action};
 
 /// Who knows what clients may, and can take their tokens from them.
 pub trait Rights: Send + Sync {
@@ -25,10 +30,14 @@ pub struct RightsQuestion {
     /// The namespace; `/` if left out.
     pub namespace: Option<String>,
     /// The room.
+    #[serde(deserialize_with = "name")]
+    #[schemars(with = "Name")]
     pub room: String,
     /// What the client wants to do there.
     pub action: Action,
     /// Its user.
+    #[serde(default, deserialize_with = "optional_name")]
+    #[schemars(with = "Option<Name>")]
     pub user: Option<String>,
     /// Or the token that it shows.
     pub token: Option<String>,
@@ -55,8 +64,12 @@ pub struct RightsReport {
 #[serde(default, deny_unknown_fields)]
 pub struct RevokeOrder {
     /// Those of this user (`sub`).
+    #[serde(default, deserialize_with = "optional_name")]
+    #[schemars(with = "Option<Name>")]
     pub user: Option<String>,
     /// The one of this name (`jti`).
+    #[serde(default, deserialize_with = "optional_name")]
+    #[schemars(with = "Option<Name>")]
     pub token: Option<String>,
     /// All.
     pub everybody: bool,
@@ -87,6 +100,10 @@ pub(super) async fn revoke(caller: Caller, order: RevokeOrder) -> Result<RevokeR
     let said = [order.user.is_some(), order.token.is_some(), order.everybody];
     if said.into_iter().filter(|said| *said).count() != 1 {
         return Err(Refusal::bad_request("say whose tokens: one of user, token and everybody"));
+    }
+    // In milliseconds it would also revoke all future tokens, and a revocation cannot be undone.
+    if order.issued_before.is_some_and(|time| time >= MILLISECONDS.start) {
+        return Err(Refusal::bad_request("issued_before: must be in Unix seconds, not milliseconds"));
     }
     caller.state.rights.revoke(order).await.map_err(Refusal::conflict)
 }

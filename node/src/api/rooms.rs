@@ -9,12 +9,12 @@ use tokio::time::timeout;
 use super::{
     PlacementReport,
     calls::Caller,
-    parameters::root,
+    parameters::{name, root},
     refusal::Refusal,
     sockets::{PATIENCE, Partial, page},
 };
 use crate::{
-    envelope,
+    envelope::{self, Name},
     handler::{History, Item, Page, Present},
 };
 
@@ -58,6 +58,8 @@ pub(super) async fn rooms(caller: Caller, wanted: Rooms) -> Result<RoomsAnswer, 
 #[derive(Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub(super) struct Room {
+    #[serde(deserialize_with = "name")]
+    #[schemars(with = "Name")]
     pub(super) room: String,
     #[serde(default = "root")]
     pub(super) namespace: String,
@@ -101,6 +103,8 @@ pub(super) async fn room(caller: Caller, wanted: Room) -> Result<RoomAnswer, Ref
 #[derive(Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub(super) struct Past {
+    #[serde(deserialize_with = "name")]
+    #[schemars(with = "Name")]
     room: String,
     #[serde(default = "root")]
     namespace: String,

@@ -8,12 +8,12 @@ use serde_json::value::RawValue;
 
 use super::{
     calls::Caller,
-    parameters::{Names, Whom, arguments, no_arguments, root},
+    parameters::{Names, Whom, arguments, no_arguments, nullable, root},
     refusal::{Refusal, RefusalBody},
     sockets::{PATIENCE, Partial},
 };
 use crate::{
-    envelope,
+    envelope::{self, Name},
     handler::{Args, Published},
 };
 
@@ -27,13 +27,17 @@ pub(super) struct Publish {
     #[serde(default = "root")]
     namespace: String,
     /// To this room. Without `room` and `rooms` it goes to everybody in the namespace.
-    room: Option<String>,
-    /// To these rooms, at most 64. A socket in several of them gets it once.
-    rooms: Option<Vec<String>>,
+    #[serde(default, deserialize_with = "nullable")]
+    #[schemars(with = "Option<Name>")]
+    room: Option<Option<Name>>,
+    /// To these rooms, at most 2,048. A socket in several of them gets it once.
+    #[serde(default, deserialize_with = "nullable")]
+    #[schemars(with = "Option<Vec<Name>>")]
+    rooms: Option<Option<Vec<Name>>>,
     /// But not to the members of this room, or of these. A socket's id is a room.
     except: Option<Names>,
     /// The event that clients receive.
-    event: String,
+    event: Name,
     /// Its arguments. A binary one is `{"$base64": "…"}`.
     #[serde(default = "no_arguments", deserialize_with = "arguments")]
     #[schemars(with = "Vec<serde_json::Value>")]
@@ -90,8 +94,15 @@ impl From<Published> for Place {
 pub(super) async fn publish(caller: Caller, publish: Publish) -> Result<PublishAnswer, Refusal> {
     let Publish { namespace, room, rooms, except, event, args, id, volatile } = publish;
     caller.may_speak(&namespace)?;
-    let mut speech = caller.of(&namespace)?;
+    let mut speech = caller.of(&namespace)?.numeric_event(event.is_numeric());
+    let has_recipients = room.is_some() || rooms.is_some();
+    let (room, rooms) = (room.flatten(), rooms.flatten());
     let to = match (&room, &rooms) {
+        (None, None) if has_recipients => {
+            return Err(Refusal::bad_request(
+                "room or rooms is null; leave both out to publish to the whole namespace",
+            ));
+        }
         (Some(_), Some(_)) => return Err(Refusal::bad_request("either room or rooms")),
         (None, Some(rooms)) if rooms.is_empty() => {
             return Err(Refusal::bad_request("rooms: names none; without it everybody in the namespace is meant"));
@@ -108,12 +119,12 @@ pub(super) async fn publish(caller: Caller, publish: Publish) -> Result<PublishA
     }
     let Some(rooms) = rooms else { return Ok(PublishAnswer::Room(speech.publish(&event, &args).await?.into())) };
     let outcomes = speech.publish_each(&event, &args).await?;
-    let result = |(room, outcome): (String, Result<Published, _>)| {
+    let result = |(room, outcome): (Name, Result<Published, _>)| {
         let outcome = match outcome {
             Ok(published) => Outcome::Published(published.into()),
             Err(why) => Outcome::Refused(Refusal::from(why).body()),
         };
-        RoomResult { room, outcome }
+        RoomResult { room: room.into(), outcome }
     };
     Ok(PublishAnswer::Rooms { results: rooms.into_iter().zip(outcomes).map(result).collect() })
 }
@@ -126,9 +137,9 @@ pub(super) struct Emit {
     /// To the socket of this id.
     socket: Option<String>,
     /// To all sockets of this user.
-    user: Option<String>,
+    user: Option<Name>,
     /// The event that clients receive.
-    event: String,
+    event: Name,
     /// Its arguments. A binary one is `{"$base64": "…"}`.
     #[serde(default = "no_arguments", deserialize_with = "arguments")]
     #[schemars(with = "Vec<serde_json::Value>")]
@@ -156,7 +167,7 @@ pub(super) struct EmitAnswer {
 pub(super) async fn emit(caller: Caller, emit: Emit) -> Result<EmitAnswer, Refusal> {
     let Emit { namespace, socket, user, event, args, ack, timeout_ms } = emit;
     caller.may_speak(&namespace)?;
-    let speech = caller.to(&namespace, Whom { socket, user, room: None })?;
+    let speech = caller.to(&namespace, Whom { socket, user, room: None })?.numeric_event(event.is_numeric());
     if !ack {
         if timeout_ms.is_some() {
             return Err(Refusal::bad_request("timeout_ms: means nothing without ack"));

@@ -12,7 +12,10 @@ use super::{
     parameters::{Whom, root},
     refusal::Refusal,
 };
-use crate::handler::{Listing, Reached, SocketInfo};
+use crate::{
+    envelope::Name,
+    handler::{Listing, Reached, SocketInfo},
+};
 
 /// How long nodes may take.
 pub(super) const PATIENCE: Duration = Duration::from_secs(2);
@@ -41,11 +44,11 @@ pub(super) struct Move {
     /// The socket of this id.
     socket: Option<String>,
     /// All sockets of this user.
-    user: Option<String>,
+    user: Option<Name>,
     /// All members of this room.
-    room: Option<String>,
+    room: Option<Name>,
     /// Into, or out of, these rooms.
-    rooms: Vec<String>,
+    rooms: Vec<Name>,
 }
 
 #[derive(Serialize, JsonSchema)]
@@ -84,7 +87,7 @@ pub(super) async fn leave(caller: Caller, order: Move) -> Result<ReachedAnswer, 
     Ok(speech.sockets_leave(&names(&rooms)?, PATIENCE).await?.into())
 }
 
-fn names(rooms: &[String]) -> Result<Vec<&str>, Refusal> {
+fn names(rooms: &[Name]) -> Result<Vec<&str>, Refusal> {
     if rooms.is_empty() {
         Err(Refusal::bad_request("rooms: names none"))
     } else {
@@ -100,9 +103,9 @@ pub(super) struct Disconnect {
     /// The socket of this id.
     socket: Option<String>,
     /// All sockets of this user.
-    user: Option<String>,
+    user: Option<Name>,
     /// All members of this room.
-    room: Option<String>,
+    room: Option<Name>,
     /// Close their connections, with all namespaces: stock clients come back by themselves. Without it they are sent out of
     /// the namespace, and stay away until they connect again.
     #[serde(default)]
@@ -122,9 +125,9 @@ pub(super) struct Sockets {
     #[serde(default = "root")]
     namespace: String,
     /// Only members of this room.
-    room: Option<String>,
+    room: Option<Name>,
     /// Only those of this user.
-    user: Option<String>,
+    user: Option<Name>,
     /// At most so many, up to 1,000; 100 if left out.
     limit: Option<u32>,
     /// `next` of the page before.

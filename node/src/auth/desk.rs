@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use protocol::socket_id;
 
-use super::{Revoked, Span, Whose};
+use super::{Revoked, Span, Whose, claims::LEEWAY};
 use crate::{
     api::{BoxFuture, RevokeOrder, RevokeReport, Rights, RightsQuestion, RightsReport},
     clock,
@@ -22,7 +22,11 @@ impl Rights for Desk {
         let RightsQuestion { namespace, room, action, user, token, member } = question;
         let namespace = namespace.as_deref().unwrap_or("/");
         let identity = match token {
-            Some(token) => self.0.gate.verify(token, clock::wall_ms()),
+            Some(token) => {
+                // This call does not wait for the issuer, but the next one finds the key.
+                drop(self.0.gate.fetch_key_for(token, 0));
+                self.0.gate.verify(token, clock::wall_ms())
+            }
             None => Ok(user.clone().map_or_else(Identity::default, Identity::user)),
         };
         let report = |code: Option<&Code>, user: Option<&str>, because: String| RightsReport {
@@ -66,7 +70,7 @@ impl Rights for Desk {
             if !self.0.gate.takes_tokens() {
                 return Err("this node takes no tokens: auth.jwt is not configured".to_owned());
             }
-            let longest = now.saturating_add(self.0.settings().config.auth.jwt.max_lifetime.as_secs());
+            let longest = (now + LEEWAY).saturating_add(self.0.settings().config.auth.jwt.max_lifetime.as_secs());
             let until = order.expires_at.map_or(longest, |at| at.min(longest));
             // Whoever signs in again in this very second has a token that cannot be told from the old ones.
             let issued_before = order.issued_before.unwrap_or(now + 1);

@@ -7,16 +7,13 @@
 //! - the algorithm is the configured one: what a token says of it is compared, never followed;
 //! - of a token's header nothing else is read than `alg`, `kid` and `crit`: a key that it brings along or points to (`jwk`, `jku`,
 //!   `x5c`, `x5u`) does not exist here;
-//! - what is too long is not parsed, and what nobody signed is not read.
+//! - claims are not parsed before the signature is verified.
 
 use base64::{Engine, engine::general_purpose::URL_SAFE_NO_PAD};
 use serde::{Deserialize, de::IgnoredAny};
 use serde_json::{Value, json};
 
 use super::{BadToken, Keys};
-
-/// The longest token that is looked at (`reliability.md` 4.3).
-pub(super) const TOKEN_BYTES_MAX: usize = 8 * 1024;
 
 #[derive(Deserialize)]
 struct Header {
@@ -28,9 +25,6 @@ struct Header {
 
 /// The claims of a token that one of these keys signed, as they were signed.
 pub(super) fn open(token: &str, keys: &Keys) -> Result<Vec<u8>, BadToken> {
-    if token.len() > TOKEN_BYTES_MAX {
-        return Err(BadToken::TooLong);
-    }
     let (signed, signature) = token.rsplit_once('.').ok_or(BadToken::Malformed)?;
     let (header, claims) = signed.split_once('.').ok_or(BadToken::Malformed)?;
     let header = decode(header)?;
@@ -43,6 +37,12 @@ pub(super) fn open(token: &str, keys: &Keys) -> Result<Vec<u8>, BadToken> {
     }
     keys.check(header.kid.as_deref(), signed.as_bytes(), &decode(signature)?)?;
     decode(claims)
+}
+
+/// Whether a token is well-formed and has the right algorithm, but none of these keys is for it.
+pub(super) fn lacks_key(token: &str, keys: &Keys) -> bool {
+    let header = token.split_once('.').and_then(|(header, _)| serde_json::from_slice(&decode(header).ok()?).ok());
+    header.is_some_and(|Header { alg, kid, .. }| alg == keys.algorithm().as_str() && !keys.has(kid.as_deref()))
 }
 
 /// A token with these claims; `None` where public keys are all there is.

@@ -1,7 +1,7 @@
-//! The keys that tokens are checked with, as files hold them.
+//! The keys that tokens are verified with, from a key file or a JSON Web Key Set.
 //!
-//! Invariants: all keys serve one algorithm, the configured one; a key of a set that is for something else is passed over, a
-//! file without any that serves is an error; nothing of a key is printed.
+//! All keys serve the configured algorithm; other keys of a set are skipped. A set that can be parsed always replaces the
+//! previous one, even if it has no usable key, so that a withdrawn key stops working. Keys are never printed.
 
 use std::{fmt, path::Path};
 
@@ -12,20 +12,27 @@ use ring::{
         ECDSA_P256_SHA256_FIXED, ED25519, RSA_PKCS1_2048_8192_SHA256, UnparsedPublicKey, VerificationAlgorithm,
     },
 };
-use rustls_pki_types::{SubjectPublicKeyInfoDer, alg_id, pem::PemObject};
 use serde::Deserialize;
 
-use super::BadToken;
+use super::{BadToken, public_key};
 use crate::{
     config::{Algorithm, Jwt, KeySet, judge_key, previous_of, read_key_file},
-    reload::read,
+    key_file::{BOM, read_pem, read_text},
 };
 
-/// See the module.
+/// The keys in use.
 #[derive(Debug, PartialEq)]
 pub(crate) struct Keys {
     algorithm: Algorithm,
-    keys: Vec<Key>,
+    /// `None` until the issuer's set has been fetched.
+    keys: Option<Vec<Key>>,
+}
+
+/// The result of reading keys: a running node uses them even if there is a problem, which it logs.
+pub(super) struct Found {
+    pub(super) keys: Keys,
+    /// Why the set has no usable key, or why one was skipped.
+    pub(super) problem: Option<String>,
 }
 
 /// A secret, or a public key in the form that its algorithm takes.
@@ -42,47 +49,51 @@ enum Method {
 }
 
 impl Keys {
-    /// Reads the files that the configuration names. There are none yet where an issuer publishes them.
+    /// Reads the files that the configuration names. Keys at a URL are not fetched here.
     ///
     /// # Errors
-    /// A sentence that says which file cannot serve, and why.
+    /// A sentence that names the file and the cause. A set without a usable key is an error.
     pub(crate) fn read(jwt: &Jwt) -> Result<Keys, String> {
+        Keys::reread(jwt)?.complete()
+    }
+
+    /// Reads the files of a running node again.
+    pub(super) fn reread(jwt: &Jwt) -> Result<Found, String> {
         let algorithm = jwt.algorithm;
-        let mut keys = Vec::new();
-        if let Some(path) = &jwt.key_file {
-            keys.extend(of_file(path, algorithm)?);
-            if let Some(previous) = previous_of(path) {
-                keys.extend(of_file(&previous, algorithm)?);
-            }
-        }
         if let Some(KeySet::File(path)) = &jwt.jwks {
-            let set = Keys::of_set(&read(path)?, algorithm).map_err(|why| format!("{} {why}", path.display()))?;
-            keys.extend(set.keys);
+            return Found::in_set(&read_text(path)?, algorithm, &path.display().to_string());
         }
-        Ok(Keys { algorithm, keys })
+        let Some(path) = &jwt.key_file else {
+            return Ok(Found { keys: Keys { algorithm, keys: None }, problem: None });
+        };
+        let mut keys = of_file(path, algorithm)?;
+        if let Some(previous) = previous_of(path) {
+            keys.extend(of_file(&previous, algorithm)?);
+        }
+        Ok(Found { keys: Keys { algorithm, keys: Some(keys) }, problem: None })
     }
 
-    /// The keys of a set that are for this algorithm. An error is the end of a sentence that begins with where the set is.
+    /// The keys of a set that are for this algorithm.
+    #[cfg(any(test, fuzzing))]
     pub(crate) fn of_set(text: &[u8], algorithm: Algorithm) -> Result<Keys, String> {
-        let set: Set = serde_json::from_slice(text).map_err(|error| format!("is no set of keys: {error}"))?;
-        let mut keys = Vec::new();
-        for jwk in set.keys {
-            let Some(bytes) = jwk.bytes_for(algorithm) else { continue };
-            if algorithm.is_symmetric() {
-                let name = jwk.kid.as_deref().unwrap_or_default();
-                judge_key(&bytes).map_err(|why| format!("has a key {name:?} that {why}"))?;
-            }
-            keys.push(Key { name: jwk.kid, bytes });
-        }
-        if keys.is_empty() {
-            Err(format!("holds no key for {}", algorithm.as_str()))
-        } else {
-            Ok(Keys { algorithm, keys })
-        }
+        Found::in_set(text, algorithm, "the set")?.complete()
     }
 
-    pub(super) fn is_empty(&self) -> bool {
-        self.keys.is_empty()
+    /// Whether the issuer's set has not been fetched yet.
+    pub(super) fn is_pending(&self) -> bool {
+        self.keys.is_none()
+    }
+
+    /// Whether there is a key for a token with this `kid`.
+    pub(super) fn has(&self, name: Option<&str>) -> bool {
+        self.candidates(name).next().is_some()
+    }
+
+    fn candidates(&self, name: Option<&str>) -> impl Iterator<Item = &Key> {
+        self.keys
+            .iter()
+            .flatten()
+            .filter(move |key| key.name.is_none() || name.is_none() || key.name.as_deref() == name)
     }
 
     pub(super) fn algorithm(&self) -> Algorithm {
@@ -91,26 +102,51 @@ impl Keys {
 
     /// Whether one of the keys signed this. A signature that names its key is no other key's.
     pub(super) fn check(&self, name: Option<&str>, signed: &[u8], signature: &[u8]) -> Result<(), BadToken> {
-        if self.is_empty() {
+        if self.is_pending() {
             return Err(BadToken::NoKeys);
         }
-        let is_meant = |key: &&Key| key.name.is_none() || name.is_none() || key.name.as_deref() == name;
-        let mut meant = self.keys.iter().filter(is_meant).peekable();
-        if meant.peek().is_none() {
+        if !self.has(name) {
             return Err(BadToken::UnknownKey);
         }
         let method = method(self.algorithm);
-        if meant.any(|key| key.signed(&method, signed, signature)) { Ok(()) } else { Err(BadToken::Signature) }
+        let is_signed = self.candidates(name).any(|key| key.signed(&method, signed, signature));
+        if is_signed { Ok(()) } else { Err(BadToken::Signature) }
     }
 
     /// The signature of the first key, if it is a secret.
     pub(super) fn sign(&self, message: &[u8]) -> Option<Vec<u8>> {
-        match (method(self.algorithm), self.keys.first()) {
+        match (method(self.algorithm), self.keys.iter().flatten().next()) {
             (Method::Secret(algorithm), Some(key)) => {
                 Some(hmac::sign(&hmac::Key::new(algorithm, &key.bytes), message).as_ref().to_vec())
             }
             (Method::Secret(_) | Method::Public(_), _) => None,
         }
+    }
+}
+
+impl Found {
+    /// Parses a JSON Web Key Set. `source` names it in messages.
+    pub(super) fn in_set(text: &[u8], algorithm: Algorithm, source: &str) -> Result<Found, String> {
+        let set: Set = serde_json::from_slice(text.strip_prefix(BOM).unwrap_or(text))
+            .map_err(|error| format!("{source} is no set of keys: {error}"))?;
+        let (mut keys, mut problem) = (Vec::new(), None);
+        for jwk in set.keys.iter().filter_map(|jwk| Jwk::deserialize(jwk).ok()) {
+            let Some(bytes) = jwk.bytes_for(algorithm) else { continue };
+            match algorithm.is_symmetric().then(|| judge_key(&bytes)) {
+                Some(Err(why)) => {
+                    problem = Some(format!("{source} has a key {:?} that {why}", jwk.kid.unwrap_or_default()));
+                }
+                Some(Ok(())) | None => keys.push(Key { name: jwk.kid, bytes }),
+            }
+        }
+        let problem =
+            problem.or_else(|| keys.is_empty().then(|| format!("{source} holds no key for {}", algorithm.as_str())));
+        Ok(Found { keys: Keys { algorithm, keys: Some(keys) }, problem })
+    }
+
+    /// The keys, if there was no problem.
+    pub(super) fn complete(self) -> Result<Keys, String> {
+        self.problem.map_or(Ok(self.keys), Err)
     }
 }
 
@@ -144,49 +180,25 @@ fn method(algorithm: Algorithm) -> Method {
     }
 }
 
-/// A secret, or the public keys of a PEM file.
+/// The secret in a file, or its public keys.
 fn of_file(path: &Path, algorithm: Algorithm) -> Result<Vec<Key>, String> {
-    const PEM: &[u8] = b"-----BEGIN ";
     let (name, word) = (path.display(), algorithm.as_str());
-    if algorithm.is_symmetric() {
-        let bytes = read_key_file(path)?;
-        // Everybody may know a public key: whoever signs with it as if it were a secret must not get in.
-        let pem = bytes.starts_with(PEM);
-        let why = || format!("{name} holds a PEM key, and {word} needs a secret; is auth.jwt.algorithm another one?");
-        return if pem { Err(why()) } else { Ok(vec![Key { name: None, bytes }]) };
-    }
-    let pem = read(path)?;
-    let keys = SubjectPublicKeyInfoDer::pem_slice_iter(&pem).map(|info| {
-        let info = info.map_err(|error| format!("{name} is not PEM: {error}"))?;
-        let bytes =
-            key_in(&info, algorithm).ok_or_else(|| format!("{name} holds a public key that is none for {word}"))?;
-        Ok(Key { name: None, bytes })
-    });
-    let keys: Vec<Key> = keys.collect::<Result<_, String>>()?;
-    if keys.is_empty() {
-        return Err(format!("{name} holds no public key (-----BEGIN PUBLIC KEY-----)"));
-    }
-    Ok(keys)
-}
-
-/// The key inside a SubjectPublicKeyInfo (RFC 5280, 4.1), if it is one for this algorithm.
-fn key_in(info: &[u8], algorithm: Algorithm) -> Option<Vec<u8>> {
-    let wanted = match algorithm {
-        Algorithm::Rs256 => alg_id::RSA_ENCRYPTION,
-        Algorithm::Es256 => alg_id::ECDSA_P256,
-        Algorithm::EdDsa => alg_id::ED25519,
-        Algorithm::Hs256 | Algorithm::Hs384 | Algorithm::Hs512 => return None,
+    let keys = if algorithm.is_symmetric() {
+        // A public key is known to everyone, so it must never be accepted as the secret.
+        if let Some(kind) = public_key::recognize(&read_text(path)?) {
+            return Err(format!("{name} holds {kind}, and {word} needs a secret; is auth.jwt.algorithm another one?"));
+        }
+        vec![read_key_file(path)?]
+    } else {
+        public_key::read(&read_pem(path)?, algorithm).map_err(|why| format!("{name} {why}"))?
     };
-    let parsed = yasna::parse_der(info, |info| {
-        info.read_sequence(|fields| Ok((fields.next().read_tagged_der()?, fields.next().read_bitvec_bytes()?)))
-    });
-    let (kind, (key, _)) = parsed.ok()?;
-    (kind.value() == wanted.as_ref()).then_some(key)
+    Ok(keys.into_iter().map(|bytes| Key { name: None, bytes }).collect())
 }
 
 #[derive(Deserialize)]
 struct Set {
-    keys: Vec<Jwk>,
+    /// Parsed one by one, so that a key that is not understood does not invalidate the set (RFC 7517, 5).
+    keys: Vec<serde_json::Value>,
 }
 
 /// A key of a set (RFC 7517, 4; RFC 7518, 6).
@@ -212,7 +224,7 @@ impl Jwk {
         if other(&self.usage, "sig") || other(&self.alg, algorithm.as_str()) {
             return None;
         }
-        let part = |part: &Option<String>| URL_SAFE_NO_PAD.decode(part.as_deref()?).ok();
+        let part = |part: &Option<String>| URL_SAFE_NO_PAD.decode(part.as_deref()?.trim_end_matches('=')).ok();
         match (algorithm, self.kty.as_str(), self.crv.as_deref()) {
             (Algorithm::Hs256 | Algorithm::Hs384 | Algorithm::Hs512, "oct", _) => part(&self.k),
             (Algorithm::Rs256, "RSA", _) => Some(rsa_key(&part(&self.n)?, &part(&self.e)?)),

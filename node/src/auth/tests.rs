@@ -148,6 +148,26 @@ fn attack_expired_and_not_yet_valid() {
 }
 
 #[test]
+fn attack_an_issue_time_in_the_future() {
+    let later = NOW + 400 * 86_400;
+    assert_eq!(wrong(&with(&json!({"iat": later, "exp": later + 60}))), BadToken::IssuedInFuture);
+    assert_eq!(wrong(&with(&json!({"iat": NOW_MS, "exp": NOW_MS + 900}))), BadToken::Milliseconds("iat"));
+    assert_eq!(wrong(&with(&json!({"exp": NOW_MS + 900_000}))), BadToken::Milliseconds("exp"));
+    let gate = gate(&Auth::default());
+    let ahead = gate.verify(&signed(&with(&json!({"iat": NOW + 30}))), NOW_MS).unwrap();
+    gate.revoked_mut().add((Whose::User("ann".into()), Span { issued_before: NOW + 1, until: NOW + 90 }));
+    assert_eq!(gate.revoked().judge(&ahead), Err(BadToken::Revoked));
+}
+
+#[test]
+fn a_set_without_a_usable_key_replaces_the_previous_one() {
+    let gate = gate(&Auth::default());
+    let set = br#"{"keys":[{"kid":7},{"kty":"oct","k":"c2hvcnQ"},{"kty":"EC"}]}"#;
+    assert!(gate.take_keys(Found::in_set(set, Algorithm::Hs256, "the set").unwrap()));
+    assert_eq!(gate.verify(&signed(&ann()), NOW_MS).unwrap_err(), BadToken::UnknownKey.into());
+}
+
+#[test]
 fn attack_wrong_audience_and_issuer() {
     let wanted = Jwt { audience: Some("chat".into()), issuer: Some("us".into()), ..jwt(Algorithm::Hs256) };
     let judged = |more: Value| judge(&signed(&with(&more)), &ours(), &wanted, NOW_MS).map(|_| ());
@@ -162,8 +182,9 @@ fn attack_wrong_audience_and_issuer() {
 
 #[test]
 fn attack_oversized_and_malformed() {
-    let long = signed(&with(&json!({"pad": "x".repeat(8 * 1_024)})));
-    assert_eq!(judged(&long).unwrap_err(), BadToken::TooLong);
+    let padded = |bytes| gate(&Auth::default()).verify(&signed(&with(&json!({"pad": "x".repeat(bytes)}))), NOW_MS);
+    assert!(padded(11_000).is_ok());
+    assert!(padded(13_000).unwrap_err().message.contains("limits.connect_bytes"));
     let good = signed(&ann());
     let [header, claims, signature] = good.split('.').collect::<Vec<_>>()[..] else { panic!("{good}") };
     for bad in [
@@ -193,7 +214,7 @@ fn attack_claims_that_stand_there_twice_or_are_of_another_type() {
         format!(r#"{{"sub":"ann","exp":{exp},"sub":"root"}}"#),
         format!(r#"{{"sub":"ann","exp":1,"exp":{exp}}}"#),
         format!(r#"{{"sub":"ann","exp":"{exp}"}}"#),
-        format!(r#"{{"sub":7,"exp":{exp}}}"#),
+        format!(r#"{{"sub":[7],"exp":{exp}}}"#),
         format!(r#"{{"sub":"","exp":{exp}}}"#),
         format!(r#"{{"exp":{exp}}}"#),
         format!(r#"{{"sub":"ann","exp":{exp},"nbf":"never"}}"#),
@@ -432,7 +453,7 @@ proptest! {
         let _ = unproven(&text);
         let said = json!(claims);
         if let Ok(claims) = judged(&signed(&said)) {
-            prop_assert_eq!(&said["sub"], &json!(claims.sub));
+            prop_assert_eq!(said["sub"].to_string().replace('"', ""), claims.sub);
             prop_assert!(said["exp"].as_f64() > Some(NOW as f64) && said["aud"].is_null());
         }
     }

@@ -45,7 +45,7 @@ impl Builtin {
     /// A room that can be asked for: the room of a socket's id is that socket's, with nothing to join, read or list.
     pub(super) fn check_room(&self, socket: &Socket<'_>, room: &str) -> Result<(), Refused> {
         self.names.room(room).map_err(Refused::bad_request)?;
-        if socket.is_socket_id(room) { Err(refused(Denied::Forbidden)) } else { Ok(()) }
+        if socket.is_socket_id(room) { Err(private_room()) } else { Ok(()) }
     }
 
     /// History can be asked for in this namespace.
@@ -80,9 +80,9 @@ impl Builtin {
         let wanted = [(history, Action::History), (presence, Action::Presence)].into_iter();
         let mut wanted = wanted.filter_map(|(wanted, action)| wanted.then_some(action));
         let settings = self.live.load();
-        wanted
-            .try_for_each(|action| settings.policy.decide(socket.namespace(), room, action, member))
-            .map_err(refused)?;
+        wanted.try_for_each(|action| {
+            settings.policy.decide(socket.namespace(), room, action, member).map_err(|denied| refused(denied, action))
+        })?;
         Ok(())
     }
 
@@ -92,7 +92,7 @@ impl Builtin {
             return Ok(());
         }
         match room {
-            Some(room) if room != socket.id() && socket.is_socket_id(room) => Err(refused(Denied::Forbidden))?,
+            Some(room) if room != socket.id() && socket.is_socket_id(room) => Err(private_room())?,
             Some(room) => self.may(socket, room, Action::Publish)?,
             None => self.may(socket, "", Action::Broadcast)?,
         }
@@ -115,7 +115,8 @@ impl Builtin {
 
     /// What the configuration says.
     pub(super) fn may(&self, socket: &Socket<'_>, room: &str, action: Action) -> Result<(), Refused> {
-        self.live.load().policy.decide(socket.namespace(), room, action, subject(socket, room)).map_err(refused)
+        let decided = self.live.load().policy.decide(socket.namespace(), room, action, subject(socket, room));
+        decided.map_err(|denied| refused(denied, action))
     }
 }
 
@@ -130,10 +131,23 @@ pub(super) fn is_own(socket: &Socket<'_>, room: &str) -> bool {
     socket.user().is_some_and(|user| room.strip_prefix(USER_ROOM) == Some(user))
 }
 
-fn refused(denied: Denied) -> Refused {
-    match denied {
-        Denied::Unauthorized => Refused::new(Code::Unauthorized, "room: only for those who are signed in"),
-        Denied::NotMember => Refused::new(Code::NotMember, "room: only for its members"),
-        Denied::Forbidden => Refused::forbidden("room: not allowed"),
-    }
+/// The refusal of an action. It names the permission that is missing.
+fn refused(denied: Denied, action: Action) -> Refused {
+    let permission = match action {
+        Action::Join => "join",
+        Action::Publish => "publish",
+        Action::History => "history",
+        Action::Presence => "presence",
+        Action::Broadcast => "broadcast",
+    };
+    let (code, why) = match denied {
+        Denied::Unauthorized => (Code::Unauthorized, "only for signed-in users"),
+        Denied::NotMember => (Code::NotMember, "only for members of the room"),
+        Denied::Forbidden => (Code::Forbidden, "not allowed"),
+    };
+    Refused::new(code, format!("{permission}: {why} (allow_{permission})"))
+}
+
+fn private_room() -> Refused {
+    Refused::forbidden("room: is the id of a socket, and private to that socket")
 }

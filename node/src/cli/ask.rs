@@ -10,7 +10,7 @@ use serde_json::Value;
 
 use super::Exit;
 use super::http::{self, Answer, HttpError, encoded};
-use crate::config::read_api_key;
+use crate::{config::read_api_key, terminal::printable_json};
 
 /// Which node is asked, and how.
 #[derive(Clone, Debug, Args)]
@@ -95,7 +95,7 @@ pub(super) fn pages(node: &AskArgs, path: &str, wanted: &[(&str, Option<&String>
             Err(error) => return complain(node, &error),
         };
         if node.json {
-            super::say(&page);
+            super::say(printable_json(&page));
         } else {
             show(&page);
         }

@@ -10,6 +10,7 @@ use super::{Exit, ExplainArgs, ask, say};
 use crate::{
     api::{PlacementReport, RightsQuestion, RightsReport, SeatsReport},
     policy::Action,
+    terminal::{printable, printable_json},
 };
 
 /// Who wants to do what.
@@ -48,12 +49,12 @@ fn rights(arguments: &ExplainArgs, action: Action) -> Exit {
         Err(error) => return ask::complain(&arguments.ask, &error),
     };
     if arguments.ask.json {
-        say(serde_json::json!(report));
+        say(printable_json(serde_json::json!(report)));
     } else {
         let RightsReport { code, user, because, .. } = report;
         let who = user.as_deref().unwrap_or("nobody in particular");
         let may = code.map_or("allowed".to_owned(), |code| format!("refused as {code}"));
-        say(format_args!("{may} for {who}: {because}"));
+        say(printable(format_args!("{may} for {who}: {because}")));
     }
     Exit::Ok
 }

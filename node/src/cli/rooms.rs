@@ -4,6 +4,7 @@ use clap::Args;
 use serde_json::Value;
 
 use super::{Exit, ask, ask::AskArgs, say};
+use crate::terminal::printable;
 
 #[derive(Debug, Args)]
 pub(super) struct RoomsArgs {
@@ -19,7 +20,7 @@ pub(super) fn run(arguments: &RoomsArgs) -> Exit {
     ask::pages(node, "/api/rooms", &[("namespace", Some(namespace))], |page| {
         for room in page["rooms"].as_array().into_iter().flatten() {
             let sockets = room["sockets"].as_u64().unwrap_or_default();
-            say(format_args!("{sockets:>7}  {}", room["room"].as_str().unwrap_or_default()));
+            say(format_args!("{sockets:>7}  {}", printable(room["room"].as_str().unwrap_or_default())));
         }
     })
 }

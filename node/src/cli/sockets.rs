@@ -3,6 +3,7 @@
 use clap::Args;
 
 use super::{Exit, ask, ask::AskArgs, rooms::names, say};
+use crate::terminal::printable;
 
 #[derive(Debug, Args)]
 pub(super) struct SocketsArgs {
@@ -25,7 +26,7 @@ pub(super) fn run(arguments: &SocketsArgs) -> Exit {
     ask::pages(node, "/api/sockets", &wanted, |page| {
         for socket in page["sockets"].as_array().into_iter().flatten() {
             let text = |key: &str| socket[key].as_str().unwrap_or("-").to_owned();
-            say(format_args!("{}  {}  {}", text("id"), text("user"), names(&socket["rooms"])));
+            say(printable(format_args!("{}  {}  {}", text("id"), text("user"), names(&socket["rooms"]))));
         }
     })
 }

@@ -8,6 +8,7 @@ use clap::Args;
 use serde_json::Value;
 
 use super::{Exit, ask, ask::AskArgs, complain, http::encoded};
+use crate::terminal::{printable, printable_json};
 
 #[derive(Debug, Args)]
 pub(super) struct TapArgs {
@@ -32,7 +33,11 @@ pub(super) fn run(arguments: &TapArgs) -> Exit {
     };
     for (number, line) in (1..).zip(lines) {
         let Ok(line) = line else { break };
-        let text = if node.json { line } else { told(&serde_json::from_str(&line).unwrap_or_default()) };
+        let text = if node.json {
+            printable_json(line)
+        } else {
+            printable(told(&serde_json::from_str(&line).unwrap_or_default()))
+        };
         if writeln!(std::io::stdout().lock(), "{text}").is_err() || Some(number) == *count {
             return Exit::Ok;
         }

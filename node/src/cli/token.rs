@@ -12,9 +12,10 @@ use serde_json::{Map, Value, json};
 use super::{Exit, ServeArgs, ask, ask::AskArgs, complain, report, say, sources};
 use crate::{
     api::{RevokeOrder, RevokeReport},
-    auth::{self, Keys, issuer::Issuer},
+    auth::{self, BadToken, Keys, issuer::Issuer},
     clock,
     config::{self, Config, Flag, Jwt, KeySet, Raw},
+    terminal::{printable, printable_json},
 };
 
 #[derive(Debug, Subcommand)]
@@ -136,8 +137,8 @@ fn mint(arguments: &Mint) -> Exit {
     let Some(token) = made else {
         return fail("only who has a secret can make tokens: with public keys, their issuer makes them");
     };
-    match auth::judge(&token, &keys, &config.auth.jwt, now_ms) {
-        Ok(_) => {
+    match check(&token, &keys, &config, now_ms) {
+        Ok(()) => {
             say(token);
             Exit::Ok
         }
@@ -145,11 +146,17 @@ fn mint(arguments: &Mint) -> Exit {
     }
 }
 
+/// Checks a token as a node with this configuration would, except for revocations.
+fn check(token: &str, keys: &Keys, config: &Config, now_ms: u64) -> Result<(), BadToken> {
+    let token = auth::within_limit(token, config.limits.connect_bytes.bytes())?;
+    auth::judge(token, keys, &config.auth.jwt, now_ms).map(drop)
+}
+
 fn claims(arguments: &Mint, config: &Config, now: u64, random: [u8; 12]) -> Value {
     let name = URL_SAFE_NO_PAD.encode(random);
     let mut claims = Map::new();
     let mut put = |name: &str, value: Value| claims.insert(name.to_owned(), value);
-    put("sub", json!(arguments.user));
+    put(&config.auth.jwt.user_claim, json!(arguments.user));
     put("iat", json!(now));
     put("exp", json!(now.saturating_add(arguments.lifetime.as_secs())));
     put("jti", json!(name));
@@ -176,24 +183,24 @@ fn inspect(arguments: &Inspect) -> Exit {
     };
     let mut token = arguments.token.clone().unwrap_or_default();
     if arguments.token.is_none()
-        && let Err(error) = std::io::stdin().take(1 << 20).read_to_string(&mut token)
+        && let Err(error) = std::io::stdin().take(16 << 20).read_to_string(&mut token)
     {
         return fail(&format!("standard input: {error}"));
     }
-    let (token, now_ms) = (token.trim(), clock::wall_ms());
-    let refused = auth::judge(token, &keys, &config.auth.jwt, now_ms).err().map(|why| why.to_string());
+    let (token, now_ms) = (auth::bare(&token), clock::wall_ms());
+    let refused = check(token, &keys, &config, now_ms).err().map(|why| why.to_string());
     let said = auth::unproven(token);
     if arguments.json {
         let (header, claims) = said.unwrap_or_default();
-        say(json!({"header": header, "claims": claims, "refused": refused}));
+        say(printable_json(json!({"header": header, "claims": claims, "refused": refused})));
     } else {
         let (header, claims) = said.unwrap_or_default();
         for (name, value) in header.as_object().into_iter().chain(claims.as_object()).flatten() {
-            say(format_args!("{name:<8} {}", in_words(name, value, now_ms)));
+            say(printable(format_args!("{name:<8} {}", in_words(name, value, now_ms))));
         }
-        say(refused
-            .as_deref()
-            .map_or("taken: this configuration lets its client in".to_owned(), |why| format!("refused: {why}")));
+        say(refused.as_deref().map_or("taken: this configuration lets its client in".to_owned(), |why| {
+            format!("refused: {}", printable(why))
+        }));
     }
     if refused.is_none() { Exit::Ok } else { Exit::Failed }
 }
@@ -201,6 +208,8 @@ fn inspect(arguments: &Inspect) -> Exit {
 /// A claim as people read it: times with their distance from now.
 fn in_words(name: &str, value: &Value, now_ms: u64) -> String {
     let time = value.as_u64().filter(|_| ["exp", "iat", "nbf"].contains(&name));
+    // Later times, such as those in milliseconds, cannot be formatted as dates.
+    let time = time.filter(|time| *time < auth::MILLISECONDS.start);
     let time = time.and_then(|time| std::time::UNIX_EPOCH.checked_add(Duration::from_secs(time)).zip(Some(time)));
     match (time, value) {
         (Some((at, seconds)), _) => {
@@ -224,7 +233,9 @@ fn load(arguments: &KeyArgs) -> Result<(Config, Keys), Exit> {
         let raw = Raw::Word(value.clone()?);
         Some(Flag { name, path, raw })
     }));
-    let config = config::load(&sources).map_err(|problems| report(&problems))?.config;
+    let loaded = config::load(&sources).map_err(|problems| report(&problems))?;
+    loaded.warnings.iter().for_each(complain);
+    let config = loaded.config;
     if !config.auth.jwt.is_on() {
         return Err(fail("nothing says how tokens are checked: give --key-file, or a --config with auth.jwt"));
     }

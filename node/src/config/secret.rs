@@ -8,6 +8,8 @@ use std::io::{ErrorKind, Read};
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
+use crate::key_file::without_bom;
+
 /// Shortest key in bytes, after white space around it was removed.
 pub const KEY_BYTES_MIN: usize = 32;
 
@@ -17,11 +19,17 @@ const DIFFERENT_BYTES_MIN: usize = 8;
 /// A key is a secret, not a document: whatever is longer is the wrong file.
 const KEY_FILE_BYTES_MAX: u64 = 64 * 1024;
 
-/// Reads a key file: raw bytes, white space around them removed (interface.md 3).
+/// Reads a key file: its raw bytes, without a byte order mark and surrounding white space.
 ///
 /// # Errors
 /// A sentence that says why the file cannot serve as a key; nothing was changed.
 pub fn read_key_file(path: &Path) -> Result<Vec<u8>, String> {
+    let key = read_trimmed(path)?;
+    judge_key(&key).map_err(|why| format!("{} {why}", path.display()))?;
+    Ok(key)
+}
+
+fn read_trimmed(path: &Path) -> Result<Vec<u8>, String> {
     let mut bytes = Vec::new();
     File::open(path)
         .and_then(|file| file.take(KEY_FILE_BYTES_MAX + 1).read_to_end(&mut bytes))
@@ -29,9 +37,7 @@ pub fn read_key_file(path: &Path) -> Result<Vec<u8>, String> {
     if bytes.len() as u64 > KEY_FILE_BYTES_MAX {
         return Err(format!("{} is too long for a key", path.display()));
     }
-    let key = bytes.trim_ascii();
-    judge_key(key).map_err(|why| format!("{} {why}", path.display()))?;
-    Ok(key.to_vec())
+    Ok(without_bom(&bytes).map_err(|why| format!("{} {why}", path.display()))?.trim_ascii().to_vec())
 }
 
 /// Whether these bytes can serve as a key.
@@ -64,12 +70,9 @@ pub(crate) fn previous_of(path: &Path) -> Option<PathBuf> {
 /// # Errors
 /// A sentence that says why the file cannot serve; nothing was changed.
 pub fn read_password_file(path: &Path) -> Result<String, String> {
-    let mut text = String::new();
-    File::open(path)
-        .and_then(|file| file.take(KEY_FILE_BYTES_MAX).read_to_string(&mut text))
-        .map_err(|error| format!("cannot read {}: {error}", path.display()))?;
-    let password = text.trim_ascii();
-    if password.is_empty() { Err(format!("{} is empty", path.display())) } else { Ok(password.to_owned()) }
+    let password =
+        String::from_utf8(read_trimmed(path)?).map_err(|_| format!("{} is not UTF-8 text", path.display()))?;
+    if password.is_empty() { Err(format!("{} is empty", path.display())) } else { Ok(password) }
 }
 
 /// Whether every user of the machine can read the file; false if that cannot be known.

@@ -3,12 +3,12 @@
 //! Invariants: arguments stay the text that was received, with their attachments shared; an ack names its own socket, so it
 //! cannot answer another one, whoever spends it.
 
-use std::{borrow::Cow, fmt};
+use std::{borrow::Cow, fmt, marker::PhantomData};
 
 use bytes::Bytes;
 use bytestring::ByteString;
 use protocol::socketio::Args;
-use serde::Deserialize;
+use serde::{Deserialize, de::DeserializeSeed};
 use serde_json::value::RawValue;
 
 /// An event, its name apart from its arguments.
@@ -45,8 +45,13 @@ impl<'a> Event<'a> {
     /// # Errors
     /// There is none, or it is something else; the text is for the client.
     pub fn first<T: Deserialize<'a>>(&self) -> Result<T, ReadError> {
+        self.first_with(PhantomData)
+    }
+
+    /// As [`Event::first`], with a deserializer that has state.
+    pub(crate) fn first_with<S: DeserializeSeed<'a>>(&self, seed: S) -> Result<S::Value, ReadError> {
         let rest = self.all.behind_name().ok_or(ReadError::Missing)?;
-        T::deserialize(&mut serde_json::Deserializer::from_str(rest)).map_err(ReadError::Json)
+        seed.deserialize(&mut serde_json::Deserializer::from_str(rest)).map_err(ReadError::Json)
     }
 
     /// What its placeholders point to.

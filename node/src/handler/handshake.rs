@@ -11,7 +11,7 @@ use super::{Identity, Refused};
 use crate::auth::Gate;
 
 /// Query parameters that Engine.IO clients add by themselves.
-const ENGINE_PARAMETERS: [&str; 6] = ["EIO", "transport", "sid", "t", "b64", "j"];
+pub(crate) const ENGINE_PARAMETERS: [&str; 6] = ["EIO", "transport", "sid", "t", "b64", "j"];
 
 /// A client that wants to enter a namespace.
 #[derive(Clone, Copy)]
@@ -56,6 +56,39 @@ impl<'a> Handshake<'a> {
     }
 }
 
+/// An owned copy of a [`Handshake`], for an admission that has to wait.
+pub(crate) struct SavedHandshake {
+    namespace: String,
+    socket: String,
+    auth: Option<String>,
+    address: IpAddr,
+    headers: Headers,
+}
+
+impl SavedHandshake {
+    pub(crate) fn new(client: &Handshake<'_>) -> SavedHandshake {
+        SavedHandshake {
+            namespace: client.namespace.to_owned(),
+            socket: client.socket.to_owned(),
+            auth: client.auth.map(str::to_owned),
+            address: client.address,
+            headers: client.headers.clone(),
+        }
+    }
+
+    /// The memory that the copy holds.
+    pub(crate) fn bytes(&self) -> usize {
+        let headers: usize = self.headers.0.iter().flatten().map(|line| line.text.len()).sum();
+        headers + self.auth.as_ref().map_or(0, String::len)
+    }
+
+    /// The handshake again.
+    pub(crate) fn restore<'a>(&'a self, gate: &'a Gate) -> Handshake<'a> {
+        let SavedHandshake { namespace, socket, auth, address, headers } = self;
+        Handshake { namespace, socket, auth: auth.as_deref(), address: *address, headers, gate }
+    }
+}
+
 impl fmt::Debug for Handshake<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Handshake").field("namespace", &self.namespace).finish_non_exhaustive()
@@ -63,10 +96,11 @@ impl fmt::Debug for Handshake<'_> {
 }
 
 /// What is kept of the request that opened a connection; nothing, if the program wants nothing.
-#[derive(Default)]
+#[derive(Clone, Default)]
 pub(crate) struct Headers(Option<Box<[Line]>>);
 
 /// One line of a header, or the query string.
+#[derive(Clone)]
 struct Line {
     /// `None` for the query string.
     name: Option<HeaderName>,

@@ -54,6 +54,11 @@ impl Node {
         self.context.handler.accepts(namespace)
     }
 
+    /// The current value of `socketio.max_payload`.
+    pub(crate) fn max_payload(&self) -> usize {
+        self.context.settings().config.socketio.max_payload.bytes()
+    }
+
     /// Whether a namespace is the Admin UI's.
     pub(crate) fn is_admin_ui(&self, namespace: &str) -> bool {
         self.context.is_admin_ui(namespace)

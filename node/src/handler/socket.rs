@@ -17,6 +17,7 @@ use super::{
     Ack, Asked, Audience, Broadcast, Grant, History, Identity, Join, Node, Page, Present, Published, Refused, SayError,
 };
 use crate::{
+    auth::Gate,
     clock, envelope,
     gateway::{AskError, Asker, Entry, Gateway, Leaving, Waiter},
     names::Names,
@@ -94,6 +95,11 @@ impl<'a> Socket<'a> {
         }
         self.set_identity(identity);
         Ok(())
+    }
+
+    /// What checks tokens.
+    pub(crate) fn gate(&self) -> &Gate {
+        self.gateway.gate()
     }
 
     /// Whether the configuration says how tokens are checked.

@@ -34,7 +34,14 @@ pub struct Speech {
 impl Speech {
     pub(super) fn new(node: Node, namespace: &str) -> Speech {
         let audience = Audience::new(owned(namespace));
-        Speech { node, audience, volatile: false, id: ByteString::new(), speaker: Speaker::Program, numeric_event: false }
+        Speech {
+            node,
+            audience,
+            volatile: false,
+            id: ByteString::new(),
+            speaker: Speaker::Program,
+            numeric_event: false,
+        }
     }
 
     /// It came over a bridge, and does not go out over it again.

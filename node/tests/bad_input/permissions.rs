@@ -369,16 +369,17 @@ fn forgeries() -> Vec<Row> {
         }),
         claimed("a user in the handshake", r#"40{"user":"ann","sub":"ann","identity":{"user":"ann"}}"#),
         claimed("a token without a signature", r#"40{"token":"eyJhbGciOiJub25lIn0.eyJzdWIiOiJhbm4ifQ."}"#),
-        Row::new("permission: a list of 10,000 to leave out leaves nobody out, and costs nothing", |node| {
+        Row::new("permission: a list of 10,000 to leave out is refused, and costs nothing", |node| {
             let (mut speaker, mut listener) = (client(node.clients, OPEN)?, client(node.clients, OPEN)?);
             granted(&mut listener, OPEN, &event("room:join", "excepted"))?;
             let except: Vec<String> = (0..10_000).map(|n| format!("somebody-{n}")).collect();
             let publish = json!(["room:publish", {"room": "excepted", "event": "heard", "args": [], "except": except}]);
             let begin = SystemTime::UNIX_EPOCH.elapsed().unwrap();
-            granted(&mut speaker, OPEN, &publish)?;
+            refused_in(&mut speaker, OPEN, &publish, "bad_request")?;
             let took = SystemTime::UNIX_EPOCH.elapsed().unwrap().saturating_sub(begin);
+            granted(&mut speaker, OPEN, &json!(["room:publish", {"room": "excepted", "event": "next"}]))?;
             match listener.packet() {
-                Frame::Text(heard) if heard == r#"42/open,["heard"]"# && took < AT_ONCE => Ok(()),
+                Frame::Text(heard) if heard == r#"42/open,["next"]"# && took < AT_ONCE => Ok(()),
                 other => unexpected("the message, soon", (other, took)),
             }
         }),

@@ -66,7 +66,7 @@ fn joins() -> Vec<Row> {
         bad("join with null", json!(["room:join", null])),
         bad("join with an array", json!(["room:join", ["lobby"]])),
         bad("join without a room", json!(["room:join", {}])),
-        bad("join with a number as room", json!(["room:join", {"room": 7}])),
+        bad("join with a boolean as room", json!(["room:join", {"room": true}])),
         bad("join with null as room", json!(["room:join", {"room": null}])),
         bad("join with a history that is a number", history(json!(5))),
         bad("join with a negative history", history(json!({"last": -1}))),
@@ -105,7 +105,7 @@ fn publishes() -> Vec<Row> {
     };
     vec![
         bad("publish without an event", json!(["room:publish", {"room": "r", "args": []}])),
-        bad("publish with a number as event", publish(json!({"event": 5}))),
+        bad("publish with a list as event", publish(json!({"event": [5]}))),
         bad("publish with an empty event", publish(json!({"event": ""}))),
         bad("publish with an event of 257 bytes", publish(json!({"event": "e".repeat(257)}))),
         bad("publish with a control character in the event", publish(json!({"event": "a\u{7}b"}))),

@@ -64,7 +64,7 @@ async fn every_call_is_for_its_role_and_those_above_it() {
             assert_eq!((status, &body["code"]), (StatusCode::FORBIDDEN, &json!("forbidden")), "{path}");
         }
         // What is wrong is told to those who may call, before anything is done.
-        let (method, path) = (&call.method, format!("{path}?nonsense=1"));
+        let (method, path) = (&call.method, if call.has_body() { path } else { format!("{path}?nonsense=1") });
         let (status, body) = ask(&state, method, &path, &key(call.role), "{\"nonsense\":1}".to_owned()).await;
         assert_eq!((status, &body["code"]), (StatusCode::BAD_REQUEST, &json!("bad_request")), "{path}");
     }

@@ -5,7 +5,7 @@
 
 use std::collections::BTreeSet;
 use std::fs::File;
-use std::io::{BufRead, BufReader, Read};
+use std::io::BufReader;
 use std::path::Path;
 
 use anyhow::Context as _;
@@ -14,10 +14,9 @@ use persistence::Record;
 
 use super::offline::Offline;
 use super::{Carried, refuse_if_in_use};
-use crate::archive::{Line, Reading, Totals};
+use crate::archive::{Line, Reading, Records, Totals};
+use crate::terminal::printable;
 
-/// A message of the largest size, twice over in base64, with its words beside it.
-const LINE_BYTES_MAX: u64 = 16 << 20;
 /// Messages are handed to the store in groups of about this size.
 const GROUP_BYTES: usize = 256 << 10;
 
@@ -94,19 +93,13 @@ fn fill(offline: &mut Offline, file: &Path) -> anyhow::Result<bool> {
 /// Reads a file from its first to its last line; answers its rooms and totals.
 fn each_line(file: &Path, mut visit: impl FnMut(Line) -> anyhow::Result<()>) -> anyhow::Result<(usize, Totals)> {
     let opened = File::open(file).with_context(|| format!("cannot read {}", file.display()))?;
-    let mut lines = BufReader::new(opened);
+    let in_file = |error| anyhow::anyhow!("{}, {error}", file.display());
+    let mut records =
+        Records::new(BufReader::new(opened)).map_err(|error| anyhow::anyhow!("{} {error}", file.display()))?;
     let mut reading = Reading::default();
-    let mut text = Vec::new();
-    for number in 1_u64.. {
-        text.clear();
-        let length = lines.by_ref().take(LINE_BYTES_MAX).read_until(b'\n', &mut text)?;
-        if length == 0 {
-            break;
-        }
-        let at = || format!("{}, line {number}", file.display());
-        let whole = text.strip_suffix(b"\n").with_context(|| format!("{} is cut short or too long", at()))?;
-        let line = std::str::from_utf8(whole).with_context(|| format!("{} is not text", at()))?;
-        visit(reading.handle_line(line).map_err(|reason| anyhow::anyhow!("{} {reason}", at()))?)?;
+    while let Some((number, text)) = records.read().map_err(in_file)? {
+        let line = reading.handle_line(&text);
+        visit(line.map_err(|reason| anyhow::anyhow!("{}, line {number} {}", file.display(), printable(reason)))?)?;
     }
     reading.finish().map_err(|reason| anyhow::anyhow!("{}: {reason}", file.display()))
 }

@@ -7,7 +7,8 @@ use std::{net::IpAddr, time::Duration};
 use super::{Checker, Code, Setting};
 use crate::{
     auth::Keys,
-    config::{Algorithm, KeySet, Url},
+    config::{Algorithm, KeySet, Url, previous_of},
+    handler::ENGINE_PARAMETERS,
     metrics::Hook,
 };
 
@@ -21,6 +22,7 @@ pub(super) fn check(checker: &mut Checker<'_>) {
     checker.within("auth.jwt.max_lifetime", &auth.jwt.max_lifetime, &LIFETIME_MIN, &LIFETIME_MAX);
     if auth.jwt.is_on() {
         cookie(checker);
+        names(checker);
         return tokens(checker);
     }
     if checker.config.backend.hooks.has(Hook::Connect) {
@@ -35,6 +37,8 @@ pub(super) fn check(checker: &mut Checker<'_>) {
     }
     let useless = [
         ("auth.cookie", auth.cookie.is_some()),
+        ("auth.query", auth.query.is_some()),
+        ("auth.jwt.user_claim", auth.jwt.user_claim != "sub"),
         ("auth.jwt.algorithm", auth.jwt.algorithm != Algorithm::Hs256),
         ("auth.jwt.audience", auth.jwt.audience.is_some()),
         ("auth.jwt.issuer", auth.jwt.issuer.is_some()),
@@ -63,6 +67,9 @@ fn tokens(checker: &mut Checker<'_>) {
         checker.refuse(Code::Key, path, format!("\"{path}\": {reason}"), hint);
     } else if auth.jwt.algorithm.is_symmetric() {
         checker.secret_of_all(path, file);
+        if let Some(previous) = previous_of(file) {
+            checker.secret_of_all(path, &previous);
+        }
     }
 }
 
@@ -81,6 +88,23 @@ fn issuer(checker: &mut Checker<'_>, url: &Url) {
         let message =
             "\"auth.jwt.jwks\" is a URL, and \"auth.jwt.algorithm\" needs a secret: what is published is none";
         checker.refuse(Code::Conflict, "auth.jwt.jwks", message, "set auth.jwt.algorithm to RS256, ES256 or EdDSA");
+    }
+}
+
+/// Refuses a claim or query parameter that cannot hold what it is configured for.
+fn names(checker: &mut Checker<'_>) {
+    let auth = &checker.config.auth;
+    if auth.jwt.user_claim.is_empty() {
+        checker.refuse(
+            Code::Value,
+            "auth.jwt.user_claim",
+            "\"auth.jwt.user_claim\" is empty",
+            "for example \"user_id\"",
+        );
+    }
+    if auth.query.as_deref().is_some_and(|name| name.is_empty() || ENGINE_PARAMETERS.contains(&name)) {
+        let message = "\"auth.query\" is empty or names a parameter of Engine.IO itself";
+        checker.refuse(Code::Value, "auth.query", message, "for example \"token\"");
     }
 }
 

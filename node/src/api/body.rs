@@ -1,0 +1,101 @@
+//! Reads the body of a request, within limits on size, time and memory.
+//!
+//! The size limit follows `socketio.max_payload`. Only a few large bodies are held at a time; further ones wait unread.
+
+use std::{sync::Arc, time::Duration};
+
+use axum::body::{Body, Bytes, HttpBody as _};
+use http_body_util::BodyExt as _;
+use tokio::{
+    sync::{OwnedSemaphorePermit, Semaphore},
+    time::{Instant, timeout, timeout_at},
+};
+
+use super::refusal::Refusal;
+use crate::handler::{Code, Refused};
+
+/// A body of this size is always allowed, because a batch holds many calls. A larger one needs a permit.
+const SMALL_BYTES: usize = 8 * 1024 * 1024;
+/// How many larger bodies are held at a time.
+const LARGE_BODIES: usize = 4;
+/// How long a large body waits for a permit.
+const PERMIT_TIMEOUT: Duration = Duration::from_secs(30);
+/// How long a body may make no progress.
+const IDLE_TIMEOUT: Duration = Duration::from_secs(10);
+/// The lowest average rate after the first `IDLE_TIMEOUT`, so that a trickle cannot hold a connection or a permit for ever.
+const BYTES_PER_SECOND_MIN: usize = 64 * 1024;
+
+/// The body reader of one admin port.
+#[derive(Clone)]
+pub(super) struct Bodies {
+    large: Arc<Semaphore>,
+}
+
+impl Bodies {
+    pub(super) fn new() -> Bodies {
+        Bodies { large: Arc::new(Semaphore::new(LARGE_BODIES)) }
+    }
+
+    /// Reads a whole body. The caller keeps the permit, if there is one, for as long as it uses the bytes.
+    pub(super) async fn read(
+        &self,
+        mut body: Body,
+        max_payload: usize,
+    ) -> Result<(Bytes, Option<OwnedSemaphorePermit>), Refusal> {
+        // Binary arguments are a third longer in base64.
+        let limit = max_payload.saturating_mul(2).max(SMALL_BYTES);
+        let (mut bytes, mut permit, mut start) = (Vec::new(), None, Instant::now());
+        loop {
+            // With a Content-Length this is the final size, before anything is read.
+            let expected = usize::try_from(body.size_hint().lower()).unwrap_or(usize::MAX).saturating_add(bytes.len());
+            if expected > limit {
+                let message =
+                    format!("the body has more than {limit} bytes (twice socketio.max_payload, at least 8 MiB)");
+                return Err(Refusal::too_large(message));
+            }
+            if expected > SMALL_BYTES && permit.is_none() {
+                permit = Some(self.permit().await?);
+                start = Instant::now();
+            }
+            let earned = Duration::from_secs((bytes.len() / BYTES_PER_SECOND_MIN) as u64);
+            let deadline = (start + earned).min(Instant::now()) + IDLE_TIMEOUT;
+            let next = timeout_at(deadline, body.frame()).await;
+            let Some(frame) = next.map_err(|_| Refusal::bad_request("the body did not come in time"))? else {
+                return Ok((bytes.into(), permit));
+            };
+            let frame = frame.map_err(|error| Refusal::bad_request(format!("the body cannot be read: {error}")))?;
+            bytes.extend_from_slice(frame.data_ref().map_or(&[], |data| data));
+        }
+    }
+
+    async fn permit(&self) -> Result<OwnedSemaphorePermit, Refusal> {
+        let permit = timeout(PERMIT_TIMEOUT, self.large.clone().acquire_owned()).await;
+        permit.ok().and_then(Result::ok).ok_or_else(|| {
+            let message = format!("{LARGE_BODIES} requests with bodies above 8 MiB are in progress");
+            Refused { retry_ms: Some(1_000), ..Refused::new(Code::Overloaded, message) }.into()
+        })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use futures_util::FutureExt as _;
+
+    use super::*;
+
+    #[tokio::test]
+    async fn large_bodies_take_turns_and_small_ones_do_not_wait() {
+        let bodies = Bodies::new();
+        let read = |bytes: usize| bodies.read(Body::from(vec![0; bytes]), SMALL_BYTES);
+        let mut held = Vec::new();
+        for _ in 0..LARGE_BODIES {
+            held.push(read(SMALL_BYTES + 1).await.unwrap());
+        }
+        let mut next = Box::pin(read(SMALL_BYTES + 1));
+        assert!((&mut next).now_or_never().is_none());
+        assert!(read(100).await.is_ok());
+        held.pop();
+        assert_eq!(next.await.unwrap().0.len(), SMALL_BYTES + 1);
+        assert!(format!("{:?}", read(2 * SMALL_BYTES + 1).await.unwrap_err()).contains("socketio.max_payload"));
+    }
+}
