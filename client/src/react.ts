@@ -21,7 +21,7 @@ const NOTHING = { state: "joining" as State, messages: [] as Message[], members:
  * Is in the room for as long as the component is there. `options` count when it enters: another `socket` or `name` is another
  * room. At most `keep` messages are held, 200 unless said.
  */
-export function useRoom(socket: Socket, name: string, options: Options & { keep?: number } = {}): RoomView {
+export function useRoom(socket: Socket, name: string | number, options: Options & { keep?: number } = {}): RoomView {
   const entered = useRef<Room>(undefined);
   const [view, setView] = useState(NOTHING);
   useEffect(() => {

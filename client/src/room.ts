@@ -73,6 +73,7 @@ const RETRY_MAX_MS = 5_000;
 const INSIST_MS = 100_000; //     the server knows an id for two minutes
 
 export class Room {
+  readonly name: string;
   state: State = "joining";
   /** Up to here every message was given to the listeners. */
   position?: Position;
@@ -108,7 +109,8 @@ export class Room {
   #published: Promise<unknown> = Promise.resolve();
 
   /** Joins now, or when the socket connects. */
-  constructor(socket: Socket, readonly name: string, options: Options = {}) {
+  constructor(socket: Socket, name: string | number, options: Options = {}) {
+    this.name = String(name);
     this.#socket = socket;
     this.#options = options;
     if (options.since) this.#advance(options.since);
@@ -118,9 +120,9 @@ export class Room {
   }
 
   /** Calls `listener` with the arguments of each such event, past and live. Returns a function that ends it. */
-  on(event: string, listener: Listener): () => void {
-    const listeners = this.#listeners.get(event) ?? new Set();
-    this.#listeners.set(event, listeners);
+  on(event: string | number, listener: Listener): () => void {
+    const listeners = this.#listeners.get(String(event)) ?? new Set();
+    this.#listeners.set(String(event), listeners);
     return add(listeners, listener);
   }
 
@@ -140,7 +142,7 @@ export class Room {
    *
    * Rejects with a `RoomError`: it was refused; with code `timeout` nobody knows whether it was heard.
    */
-  publish(event: string, ...args: unknown[]): Promise<Position> {
+  publish(event: string | number, ...args: unknown[]): Promise<Position> {
     const request = { room: this.name, event, args, echo: true, id: randomId() };
     const published = this.#published.then(() => this.#insist(request));
     this.#published = published.catch(() => {});
@@ -175,7 +177,7 @@ export class Room {
   #enter({ epoch, offset, history = [], recovered, members = [] }: Joined): void {
     if (recovered === false) this.gaps += 1;
     for (const { event, args, time_ms, from, ...position } of history) {
-      this.#give({ event, args, live: false, position, time_ms, from });
+      this.#give({ event: String(event), args, live: false, position, time_ms, from });
     }
     this.#advance({ epoch, offset });
     this.state = "joined";
@@ -183,7 +185,8 @@ export class Room {
   }
 
   /** Live events of all rooms come here; right in front of those of this one stands the notice of their position. */
-  readonly #hear = (event: string, ...args: any[]): void => {
+  readonly #hear = (name: string | number, ...args: any[]): void => {
+    const event = String(name);
     const notice = this.#next;
     this.#next = event === "room:position" && args[0].room === this.name ? args : undefined;
     if (!notice || event.startsWith("room:")) return;

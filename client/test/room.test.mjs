@@ -43,6 +43,16 @@ describe("a room, three processes", () => {
 
   const inIt = (room) => until(() => room.state === "joined", SOON_MS, () => `to be in ${room.name}: ${room.state}`);
 
+  test("numbers work as the name of a room and of an event", async () => {
+    const socket = await connect(cluster.nodes[0].url);
+    await publish(socket, 4711, 1, ["past"]);
+    const room = new Room(socket, 4711, { last: 5 });
+    const texts = received(room, 1);
+    await room.publish(1, "live");
+    await until(() => texts.length === 2, SOON_MS, () => "both messages");
+    assert.deepEqual(texts, ["past", "live"]);
+  });
+
   test("the past comes first, then what is said, without a word about positions", async () => {
     const [{ socket }, speaker] = [await socketAt(cluster.nodes[0]), await connect(cluster.nodes[1].url)];
     const name = freshRoom();
