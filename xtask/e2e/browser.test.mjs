@@ -1,7 +1,7 @@
 // The demo page in a headless browser: join, send, see it on a second page, read history on a third.
 
 import assert from "node:assert/strict";
-import { mkdirSync } from "node:fs";
+import { mkdirSync, readFileSync } from "node:fs";
 import { join as path } from "node:path";
 import { after, before, test } from "node:test";
 import { chromium } from "playwright-core";
@@ -73,6 +73,20 @@ onOneAndThree("the demo page", (nodes, size) => {
       assert.deepEqual(visitor.complaints, [], "the page complained");
       await visitor.context.close();
     }
+  });
+
+  test("the README's curl shows on the page, live and from history, and once after joining again", async () => {
+    const [, body] = readFileSync(new URL("../../README.md", import.meta.url), "utf8").match(/api\/publish --json '(.*)'/);
+    const { room, args: [{ text }] } = JSON.parse(body);
+    await nodes()[0].ask("/api/publish", body);
+    const { page, context } = await visit(`${nodes().at(-1).url}/`);
+    await enter(page, "Ann", room);
+    await nodes()[0].ask("/api/publish", body);
+    await page.locator("#messages li[data-id]").nth(1).waitFor();
+    await enter(page, "Ann", room);
+    await say(page, "Thanks");
+    assert.deepEqual(await said(page), [text, text, "Thanks"]);
+    await context.close();
   });
 
   test("a page whose connection breaks comes back and misses nothing", async () => {

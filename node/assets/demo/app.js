@@ -91,7 +91,13 @@ function connect() {
     setState("waiting", `reconnecting (${reason})`);
     if (!mine.active) setTimeout(() => { if (mine === socket) mine.connect(); }, RETRY_DELAY);
   });
-  mine.on(EVENT, (message) => { if (isMessage(message)) receive(message); });
+  let next;                    // the position of the event that follows
+  mine.on(`${prefix}position`, (notice) => { next = notice; });
+  mine.on(EVENT, (value) => {
+    const message = toMessage(value, next);
+    next = undefined;
+    if (message) receive(message);
+  });
   mine.on(`${prefix}gap`, (gap) => {
     if (gap?.room !== room) return;
     note("the room lost its thread here: something may be missing", true);
@@ -117,7 +123,7 @@ function join() {
   const [mine, wanted, number] = [socket, room, ++attempt];
   const history = position ? { since: position.offset, epoch: position.epoch } : { last: HISTORY };
   setState("waiting", "joining");
-  mine.timeout(ANSWER_TIMEOUT).emit(`${prefix}join`, { room: wanted, history }, (error, answer) => {
+  mine.timeout(ANSWER_TIMEOUT).emit(`${prefix}join`, { room: wanted, history, positions: true }, (error, answer) => {
     if (mine !== socket || number !== attempt) return;
     if (error || !answer?.ok) {
       const reason = error ? "timeout" : answer?.code ?? "no answer";
@@ -136,10 +142,10 @@ function welcome(answer) {
   const first = position === undefined;
   joined = true;
   setState("live", "live");
-  const items = (answer.history ?? []).filter((item) => item.event === EVENT && isMessage(item.args?.[0]));
+  const items = (answer.history ?? []).filter((item) => item.event === EVENT && toMessage(item.args?.[0], item));
   if (answer.recovered === false) note("something may be missing here", true);
   for (const item of items) {
-    const [message] = item.args;
+    const message = toMessage(item.args[0], item);
     pending.delete(message.id);
     acked.delete(message.id);
     show(message, { offset: item.offset, time: item.time_ms });
@@ -198,6 +204,13 @@ function moveTo({ epoch, offset }) {
   if (position && position.epoch === epoch && position.offset > offset) return;
   position = { epoch, offset };
   $("position").textContent = `epoch ${epoch} · offset ${offset}`;
+}
+
+/** A `{name, text}` or a plain text as a message. Without an id of its own it is known by its position in the room. */
+function toMessage(value, { epoch, offset } = {}) {
+  const fields = typeof value === "string" ? { text: value } : value;
+  const message = { id: offset === undefined ? newId() : `${epoch}:${offset}`, name: "anonymous", ...fields };
+  return isMessage(message) ? message : undefined;
 }
 
 function isMessage(value) {
