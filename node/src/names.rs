@@ -6,7 +6,13 @@ use std::borrow::Cow;
 
 use protocol::socketio::RESERVED_EVENTS;
 
-/// See the module.
+/// The built-in requests and notices, without `socketio.builtin_prefix`.
+const BUILTIN_EVENTS: [&str; 10] =
+    ["join", "leave", "publish", "history", "presence", "gap", "position", "joined", "left", "removed"];
+/// The events that renew and end a client's authentication.
+const AUTH_EVENTS: [&str; 2] = ["auth:refresh", "auth:expired"];
+
+/// Validates the names of rooms and events.
 #[derive(Clone, Debug)]
 pub(crate) struct Names {
     bytes_max: usize,
@@ -28,6 +34,7 @@ impl Names {
 
     /// What a notice of the node is called.
     pub(crate) fn notice(&self, name: &str) -> String {
+        debug_assert!(BUILTIN_EVENTS.contains(&name), "clients could forge the notice {name:?}: reserve it");
         format!("{}{name}", self.builtin_prefix)
     }
 
@@ -36,11 +43,12 @@ impl Names {
         self.check("room", name)
     }
 
-    /// Whether clients may call an event this: nobody can forge a notice of the node.
+    /// Whether an event of this name may be published. Only the names that the node or Socket.IO use are reserved, so
+    /// that a notice cannot be forged and an application can still send `auth:logout` or `room:updated`.
     pub(crate) fn event(&self, name: &str) -> Result<(), Wrong> {
         self.check("event", name)?;
-        let ours = name.starts_with(&self.builtin_prefix) || name.starts_with("auth:");
-        if ours || RESERVED_EVENTS.contains(&name) {
+        let builtin = name.strip_prefix(&self.builtin_prefix).is_some_and(|rest| BUILTIN_EVENTS.contains(&rest));
+        if builtin || AUTH_EVENTS.contains(&name) || RESERVED_EVENTS.contains(&name) {
             return Err(format!("event: {name:?} is reserved").into());
         }
         Ok(())
@@ -70,12 +78,13 @@ mod tests {
     }
 
     #[test]
-    fn nobody_can_say_what_only_the_node_says() {
+    fn only_the_events_of_the_node_and_of_socket_io_are_reserved() {
         let names = Names::new(99, "r/");
-        for (name, good) in
-            [("chat", true), ("room:gap", true), ("r/gap", false), ("auth:x", false), ("connect", false)]
-        {
-            assert_eq!(names.event(name).is_ok(), good, "{name:?}");
+        for name in ["chat", "room:gap", "r/updated", "r/gaps", "auth:logout", "gap"] {
+            assert_eq!(names.event(name), Ok(()), "{name:?}");
+        }
+        for name in ["r/gap", "r/joined", "r/removed", "r/publish", "auth:expired", "auth:refresh", "connect"] {
+            assert!(names.event(name).is_err(), "{name:?}");
         }
     }
 }
