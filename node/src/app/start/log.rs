@@ -1,9 +1,16 @@
 //! Where the log goes, and what changes how much of it is written.
+//!
+//! Invariant: one event is one line, and no field can send control sequences to the terminal.
 
-use std::io::IsTerminal;
+use std::{fmt, io::IsTerminal};
 
 use anyhow::Context as _;
-use tracing_subscriber::{EnvFilter, reload::Handle};
+use tracing_subscriber::{
+    EnvFilter,
+    field::RecordFields,
+    fmt::format::{DefaultFields, FormatFields, Writer},
+    reload::Handle,
+};
 
 use crate::{
     config::{Log, LogFormat},
@@ -23,7 +30,8 @@ pub(in crate::app) fn log(log: &Log) -> anyhow::Result<SetFilter> {
             (builder.try_init(), filter_setter(handle))
         }
         LogFormat::Text => {
-            let builder = builder.with_ansi(std::io::stderr().is_terminal()).with_filter_reloading();
+            let builder =
+                builder.with_ansi(std::io::stderr().is_terminal()).fmt_fields(EscapedFields).with_filter_reloading();
             let handle = builder.reload_handle();
             (builder.try_init(), filter_setter(handle))
         }
@@ -37,4 +45,48 @@ fn filter_setter<S: 'static>(handle: Handle<EnvFilter, S>) -> SetFilter {
         let filter = EnvFilter::try_new(filter).map_err(|error| format!("log.filter: {error}"))?;
         handle.reload(filter).map_err(|error| format!("log.filter: {error}"))
     })
+}
+
+/// The default text format for messages and fields, with control characters escaped. Many fields hold text from clients.
+struct EscapedFields;
+
+impl<'writer> FormatFields<'writer> for EscapedFields {
+    fn format_fields<R: RecordFields>(&self, writer: Writer<'writer>, fields: R) -> fmt::Result {
+        DefaultFields::new().format_fields(Writer::new(&mut Escaping(writer)), fields)
+    }
+}
+
+struct Escaping<'writer>(Writer<'writer>);
+
+impl fmt::Write for Escaping<'_> {
+    fn write_str(&mut self, text: &str) -> fmt::Result {
+        text.chars().try_for_each(|character| {
+            // Line and paragraph separators, and the marks that reverse the direction of text, can disguise a line too.
+            if character.is_control() || matches!(character, '\u{2028}'..='\u{202e}' | '\u{2066}'..='\u{2069}') {
+                write!(self.0, "{}", character.escape_default())
+            } else {
+                self.0.write_char(character)
+            }
+        })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::fs;
+
+    use super::*;
+
+    #[test]
+    fn text_from_clients_cannot_forge_a_line_or_control_the_terminal() {
+        let file = tempfile::NamedTempFile::new().unwrap();
+        let builder = tracing_subscriber::fmt().with_ansi(false).with_writer(file.reopen().unwrap());
+        let text = "ä\r\nERROR forged\u{1b}[2J\u{9b}\u{202e}";
+        tracing::subscriber::with_default(builder.fmt_fields(EscapedFields).finish(), || {
+            tracing::error_span!("socket", user = %text).in_scope(|| tracing::warn!(room = %text, "refused {text}"));
+        });
+        let log = fs::read_to_string(file.path()).unwrap();
+        assert!(!log.trim_end().contains(|c: char| c.is_control() || c == '\u{202e}'), "{log:?}");
+        assert_eq!(log.matches(r"ä\r\nERROR forged").count(), 3, "{log:?}");
+    }
 }
