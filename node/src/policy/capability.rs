@@ -9,6 +9,7 @@ use super::{
     Action, USER_ROOM,
     pattern::{Fit, Pattern},
 };
+use crate::envelope::Name;
 
 /// Rooms, and what may be done in them.
 #[derive(Debug, Deserialize)]
@@ -22,13 +23,13 @@ pub struct Capability {
 /// As a token writes it.
 #[derive(Deserialize)]
 struct Written {
-    rooms: String,
+    rooms: Name,
     allow: Vec<Action>,
 }
 
 impl From<Written> for Capability {
     fn from(Written { rooms, allow }: Written) -> Capability {
-        Capability { pattern: Pattern::new(&rooms), rooms, allow }
+        Capability { pattern: Pattern::new(&rooms), rooms: rooms.into(), allow }
     }
 }
 
