@@ -30,10 +30,11 @@ use std::io::Write;
 use std::path::PathBuf;
 use std::process::ExitCode;
 
+use clap::builder::{PathBufValueParser, TypedValueParser};
 use clap::{Args, CommandFactory, Parser, Subcommand};
 
 use self::ask::AskArgs;
-use crate::config::{Loaded, Problem};
+use crate::config::{Loaded, Problem, check_path};
 
 /// What runs a node: returns when the node has stopped, an error if it could not start or had to give up.
 pub type Serve = fn(Loaded) -> Result<(), anyhow::Error>;
@@ -169,7 +170,7 @@ struct DevArgs {
     #[arg(long, value_name = "PORT", default_value_t = 3000, value_parser = clap::value_parser!(u16).range(1..=65_000))]
     port: u16,
     /// Where the nodes keep their data.
-    #[arg(long, value_name = "DIR", default_value = "./starling-data/dev")]
+    #[arg(long, value_name = "DIR", default_value = "./starling-data/dev", value_parser = directory())]
     data_dir: PathBuf,
 }
 
@@ -237,7 +238,7 @@ enum HistoryCommand {
 #[derive(Debug, Args)]
 struct HistoryArgs {
     /// Data directory of the node [store.dir].
-    #[arg(long, value_name = "DIR", default_value = "./starling-data")]
+    #[arg(long, value_name = "DIR", default_value = "./starling-data", value_parser = directory())]
     data_dir: PathBuf,
     /// Print what was done as JSON.
     #[arg(long)]
@@ -336,8 +337,13 @@ pub fn run(serve: Serve) -> ExitCode {
     .into()
 }
 
+/// Parses `--data-dir` as strictly as `store.dir`. A shell does not expand the `~` in `--data-dir=~/data`.
+fn directory() -> impl TypedValueParser<Value = PathBuf> {
+    PathBufValueParser::new().try_map(|path| check_path(&path).map(|()| path))
+}
+
 fn run_serve(arguments: &ServeArgs, serve: Serve) -> Exit {
-    let loaded = match crate::config::load(&sources::gather(arguments)) {
+    let loaded = match sources::load(arguments) {
         Ok(loaded) => loaded,
         Err(problems) => return report(&problems),
     };

@@ -13,15 +13,19 @@ mod auth;
 mod backend;
 mod bridge;
 mod check;
+mod encoding;
+mod environment;
 mod key;
 mod limits;
 mod namespace;
+mod origins;
 mod problem;
 mod render;
 mod renew;
 mod secret;
 mod settle;
 mod source;
+mod spelling;
 mod url;
 mod value;
 
@@ -44,6 +48,8 @@ pub use key::{KEYS, Key};
 pub use limits::Limits;
 pub(crate) use namespace::RECOVERY_WINDOW;
 pub use namespace::{Class, HistoryRule, Namespace, Recovery, Relay, RoomRule, Who};
+pub use origins::Origins;
+pub(crate) use origins::canonical_origin;
 pub use problem::{Code, Origin, Problem};
 pub use render::{environment, environment_json, example, show, show_json};
 pub(crate) use renew::{changes, renew};
@@ -51,7 +57,8 @@ pub use secret::{KEY_BYTES_MIN, read_key_file, read_password_file};
 pub(crate) use secret::{judge_key, previous_of};
 pub use source::{Facts, File, Flag, Sources};
 pub use url::Url;
-pub use value::{LogFormat, Minority, Networks, Origins, Raw, Size, StoreKind, Transports};
+pub(crate) use value::check_path;
+pub use value::{LogFormat, Minority, Networks, Raw, Size, StoreKind, Transports};
 
 /// Everything a node needs to know before it starts.
 #[derive(Clone, Debug, PartialEq)]
@@ -94,6 +101,8 @@ pub struct Server {
     pub admin_listen: SocketAddr,
     /// Whether `/` serves the demo chat page.
     pub demo: bool,
+    /// Path on the client port that responds like `/readyz`.
+    pub health_path: Option<String>,
     /// Origins of other sites whose pages may connect.
     pub allowed_origins: Origins,
     /// Networks whose `X-Forwarded-*` headers are believed.
@@ -118,7 +127,7 @@ pub struct TlsFiles {
 /// `[socketio]`: the wire as clients see it (protocol.md 1–7).
 #[derive(Clone, Debug, PartialEq)]
 pub struct SocketIo {
-    /// Path of every request; begins and ends with `/`.
+    /// Path of every request; begins and ends with `/`. Clients may leave out the last slash.
     pub path: String,
     /// Time between a pong and the next ping.
     pub ping_interval: Duration,
@@ -242,6 +251,7 @@ pub fn load(sources: &Sources) -> Result<Loaded, Vec<Problem>> {
     let mut config = settle::defaults(&sources.facts);
     let file_is_readable = source::apply(sources, &mut config, &mut notes);
     let Notes { origins, mut problems } = notes;
+    spelling::normalize(&mut config);
     settle::settle(&mut config, &origins, sources.file.is_some());
     // A file that is not TOML hides every value it holds: rules across keys would accuse the wrong ones.
     if file_is_readable {

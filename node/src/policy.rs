@@ -16,7 +16,7 @@
 //! - a refusal does not depend on whether the room exists;
 //! - nothing is allocated for a decision.
 
-use std::{collections::HashMap, time::Duration};
+use std::time::Duration;
 
 use mesh::{
     room::RoomKey,
@@ -32,11 +32,13 @@ use crate::{
 };
 
 mod capability;
+mod namespaces;
 mod pattern;
 #[cfg(test)]
 mod tests;
 
 pub use capability::Capability;
+use namespaces::{Namespaces, Occupancy};
 use pattern::{Fit, Pattern, Rank};
 
 /// What a client wants to do. Tokens write it in lower case.
@@ -105,13 +107,14 @@ pub struct Verdict<'a> {
 /// What the rooms of users are called, in front of the user's name.
 pub(crate) const USER_ROOM: &str = "user:";
 
-/// See the module.
+/// The rules of all namespaces and rooms.
 #[derive(Debug)]
 pub struct Policy {
     /// What is not written is allowed.
     open: bool,
     history: History,
-    namespaces: HashMap<String, Rules>,
+    namespaces: Namespaces<Rules>,
+    occupancy: Occupancy,
 }
 
 #[derive(Debug)]
@@ -130,13 +133,42 @@ struct Compiled {
 impl Policy {
     /// The policy of a checked configuration.
     pub fn new(config: &Config) -> Policy {
-        let namespaces = config.namespaces.iter().map(|written| (written.name.clone(), Rules::new(written)));
-        Policy { open: config.development, history: config.store.history.clone(), namespaces: namespaces.collect() }
+        Policy {
+            open: config.development,
+            history: config.store.history.clone(),
+            namespaces: Namespaces::new(config, Rules::new),
+            occupancy: Occupancy::default(),
+        }
     }
 
-    /// Whether a namespace exists.
+    /// Continues the count of occupied namespaces of the policy that this one replaces at a reload.
+    pub(crate) fn succeed(&mut self, previous: &Policy) {
+        self.occupancy = previous.occupancy.clone();
+    }
+
+    /// Whether a namespace exists: by its name, or because it matches a pattern.
     pub fn has(&self, namespace: &str) -> bool {
-        self.open || self.namespaces.contains_key(namespace)
+        self.open || self.namespaces.get(namespace).is_some()
+    }
+
+    /// Counts a new socket of a namespace. Returns false if its pattern already has `max_names` other namespaces in use on
+    /// this node. After true, the caller calls [`Policy::leave_namespace`] once when the socket is gone.
+    #[must_use]
+    pub(crate) fn enter_namespace(&self, namespace: &str) -> bool {
+        let rules = self.namespaces.by_pattern(namespace).and_then(|_| self.namespaces.get(namespace));
+        rules.is_none_or(|rules| self.occupancy.enter(namespace, &rules.written))
+    }
+
+    /// Undoes [`Policy::enter_namespace`].
+    pub(crate) fn leave_namespace(&self, namespace: &str) {
+        if self.namespaces.by_pattern(namespace).is_some() {
+            self.occupancy.leave(namespace);
+        }
+    }
+
+    /// Up to `max` of the namespaces that exist through a pattern and have sockets on this node.
+    pub(crate) fn matched_namespaces(&self, max: usize) -> Vec<String> {
+        self.occupancy.names(max)
     }
 
     /// Whether the members of its rooms can be listed.

@@ -24,6 +24,8 @@ use crate::{
 const LOOK_EVERY: Duration = Duration::from_secs(2);
 /// Pages that are served at once.
 const GUESTS_MAX: usize = 32;
+/// Namespaces shown of those that exist through a pattern. Each costs one request to every node at every look.
+const MATCHED_NAMESPACES_MAX: usize = 100;
 
 /// Attends to whoever comes, for as long as the node lives.
 pub(crate) async fn attend(context: &Arc<Context>) {
@@ -59,7 +61,10 @@ pub(crate) async fn attend(context: &Arc<Context>) {
 async fn look(context: &Context, node: &Node, cluster: &Cluster) -> Sight {
     // All are asked before the first answer is awaited.
     let settings = context.settings().clone();
-    let names = settings.config.namespaces.iter().map(|namespace| &namespace.name);
+    let written = || settings.config.namespaces.iter().filter(|entry| !entry.is_pattern()).map(|entry| &entry.name);
+    let matched = settings.policy.matched_namespaces(MATCHED_NAMESPACES_MAX);
+    // A reload can give an occupied namespace an entry of its own.
+    let names = written().chain(matched.iter().filter(|name| !written().any(|written| written == *name)));
     let asked: Vec<_> = names.map(|name| (name, node.of(name).fetch_sockets(Listing::default(), PATIENCE))).collect();
     let members = cluster.cluster().await.members;
     let mut namespaces = Vec::with_capacity(asked.len());

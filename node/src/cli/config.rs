@@ -12,17 +12,7 @@ use crate::config::{self, Problem};
 pub(super) fn run(command: &ConfigCommand) -> Exit {
     match command {
         ConfigCommand::Check { json, serve } => check(*json, serve),
-        ConfigCommand::Show { origin, json, serve } => match config::load(&sources::gather(serve)) {
-            Ok(loaded) if *json => {
-                say(config::show_json(&loaded));
-                Exit::Ok
-            }
-            Ok(loaded) => {
-                say(config::show(&loaded, *origin).trim_end());
-                Exit::Ok
-            }
-            Err(problems) => report(&problems),
-        },
+        ConfigCommand::Show { origin, json, serve } => show(*origin, *json, serve),
         ConfigCommand::Init { file: Some(path) } => create(path),
         ConfigCommand::Init { file: None } => {
             say(config::example().trim_end());
@@ -40,7 +30,7 @@ pub(super) fn run(command: &ConfigCommand) -> Exit {
 }
 
 fn check(json: bool, arguments: &ServeArgs) -> Exit {
-    let (exit, problems) = match config::load(&sources::gather(arguments)) {
+    let (exit, problems) = match sources::load(arguments) {
         Ok(loaded) => (Exit::Ok, loaded.warnings),
         Err(problems) => (Exit::BadConfig, problems),
     };
@@ -54,6 +44,20 @@ fn check(json: bool, arguments: &ServeArgs) -> Exit {
         }
     }
     exit
+}
+
+fn show(origin: bool, json: bool, arguments: &ServeArgs) -> Exit {
+    let loaded = match sources::load(arguments) {
+        Ok(loaded) => loaded,
+        Err(problems) => return report(&problems),
+    };
+    loaded.warnings.iter().for_each(complain);
+    if json {
+        say(config::show_json(&loaded));
+    } else {
+        say(config::show(&loaded, origin).trim_end());
+    }
+    Exit::Ok
 }
 
 fn create(path: &Path) -> Exit {

@@ -12,7 +12,7 @@ mod storage;
 use serde_json::json;
 
 use super::{DoctorArgs, Exit, say, sources};
-use crate::config::{self, Loaded, Problem};
+use crate::config::{Loaded, Problem};
 
 /// How something is.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -70,7 +70,7 @@ pub(super) fn run(arguments: &DoctorArgs) -> Exit {
 }
 
 fn examine(arguments: &super::ServeArgs) -> Vec<Finding> {
-    let (mut findings, loaded) = match config::load(&sources::gather(arguments)) {
+    let (mut findings, loaded) = match sources::load(arguments) {
         Ok(loaded) => (configuration(&loaded.warnings), Some(loaded)),
         Err(problems) => (configuration(&problems), None),
     };

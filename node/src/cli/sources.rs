@@ -2,10 +2,27 @@
 //!
 //! Invariants: the only place that reads the environment; a variable that is not UTF-8 is kept readable rather than lost.
 
-use std::thread;
+use std::{path::Path, thread};
 
 use super::ServeArgs;
-use crate::config::{Facts, File, Flag, Raw, Sources};
+use crate::config::{self, Code, Facts, File, Flag, Loaded, Problem, Raw, Sources};
+
+/// The file that users expect to be read without `--config`.
+const CUSTOMARY_FILE: &str = "./starling.toml";
+
+/// Loads the configuration that the arguments describe, with a warning if `./starling.toml` exists but was not named.
+pub(super) fn load(arguments: &ServeArgs) -> Result<Loaded, Vec<Problem>> {
+    let mut loaded = config::load(&gather(arguments));
+    if arguments.config.is_none() && Path::new(CUSTOMARY_FILE).is_file() {
+        let warning = Problem::new(Code::Ignored, format!("{CUSTOMARY_FILE} was not read: none of its settings apply"));
+        let problems = match &mut loaded {
+            Ok(loaded) => &mut loaded.warnings,
+            Err(problems) => problems,
+        };
+        problems.insert(0, warning.hint("add --config starling.toml"));
+    }
+    loaded
+}
 
 /// Everything that can be known before the configuration is read.
 pub(super) fn gather(arguments: &ServeArgs) -> Sources {
@@ -20,7 +37,7 @@ pub(super) fn gather(arguments: &ServeArgs) -> Sources {
 fn environment() -> Vec<(String, String)> {
     let mut variables: Vec<(String, String)> = std::env::vars_os()
         .map(|(name, value)| (name.to_string_lossy().into_owned(), value.to_string_lossy().into_owned()))
-        .filter(|(name, _)| name.starts_with("STARLING_"))
+        .filter(|(name, _)| name.to_ascii_uppercase().starts_with("STARLING_"))
         .collect();
     variables.sort();
     variables

@@ -16,6 +16,7 @@ use std::time::Duration;
 use super::admin::read_api_key;
 use super::secret::{is_world_readable, read_key_file};
 use super::settle::ordinal_of;
+use super::spelling::is_log_filter;
 use super::value::{Setting, quote};
 use super::{Code, Config, Drain, Origin, Problem, Size};
 use crate::{admin_ui, tls::Pair};
@@ -95,7 +96,7 @@ impl Checker<'_> {
             self.within(path, &value, &Duration::ZERO, &HOUR);
         }
         self.within("drain.grace", &grace, &Duration::ZERO, &(24 * HOUR));
-        let needed = delay + window + handover + STOP_MARGIN;
+        let needed = [delay, window, handover].into_iter().fold(STOP_MARGIN, Duration::saturating_add);
         if !grace.is_zero() && grace < needed {
             let message = format!(
                 "\"drain.grace\" is {}, and a stop may take {}: delay, window, handover and {} to flush and leave",
@@ -132,11 +133,9 @@ impl Checker<'_> {
 
     fn names(&mut self) {
         let socketio = &self.config.socketio;
-        let segment = |byte: u8| byte.is_ascii_alphanumeric() || b"-._~/".contains(&byte);
-        let path = &socketio.path;
-        if !(path.len() >= 3 && path.starts_with('/') && path.ends_with('/') && path.bytes().all(segment)) {
-            let message = format!("\"socketio.path\" must begin and end with a slash, found {}", quote(path));
-            self.refuse(Code::Value, "socketio.path", message, "for example \"/socket.io/\"");
+        self.url_path("socketio.path", &socketio.path, "for example \"/socket.io/\"");
+        if let Some(path) = &self.config.server.health_path {
+            self.url_path("server.health_path", path, "for example \"/healthz\"");
         }
         let prefix = &socketio.builtin_prefix;
         if prefix.is_empty() || prefix.len() > 32 || prefix.chars().any(char::is_control) || prefix.starts_with("auth:")
@@ -145,7 +144,7 @@ impl Checker<'_> {
             self.refuse(Code::Value, "socketio.builtin_prefix", message, "for example \"room:\"");
         }
         let filter = &self.config.log.filter;
-        if tracing_subscriber::EnvFilter::try_new(filter).is_err() {
+        if !is_log_filter(filter) {
             let message = format!("\"log.filter\" needs a level or directives, found {}", quote(filter));
             self.refuse(Code::Value, "log.filter", message, "for example \"info,mesh=debug\"");
         }
@@ -156,6 +155,18 @@ impl Checker<'_> {
                 format!("\"cluster.node\" needs 1 to 63 letters, digits, dots and hyphens, found {}", quote(node));
             self.refuse(Code::Value, "cluster.node", message, "");
         }
+    }
+
+    fn url_path(&mut self, key: &str, path: &str, example: &str) {
+        let is_plain = |byte: u8| byte.is_ascii_alphanumeric() || b"-._~/".contains(&byte);
+        let needs = if !path.starts_with('/') {
+            "must begin with a slash"
+        } else if !path.bytes().all(is_plain) {
+            "may contain only letters, digits and `-._~/`"
+        } else {
+            return;
+        };
+        self.refuse(Code::Value, key, format!("\"{key}\" {needs}, found {}", quote(path)), example);
     }
 
     fn page(&mut self) {

@@ -94,9 +94,24 @@ pub(super) fn is_section<T>(keys: &[Key<T>], path: &str) -> bool {
     keys.iter().any(|key| key.path.strip_prefix(path).is_some_and(|rest| rest.starts_with('.')))
 }
 
+/// What other programs call some of our keys. These names are suggested, not accepted.
+pub(super) const OTHER_NAMES: [(&str, &str); 5] = [
+    ("log.level", "log.filter"),
+    ("server.host", "server.listen"),
+    ("server.port", "server.listen"),
+    ("server.cors", "server.allowed_origins"),
+    ("socketio.maxhttpbuffersize", "socketio.max_payload"),
+];
+
 /// A path that an unknown one was probably meant to be, as short as it is clear.
 pub(super) fn suggestion<T>(keys: &[Key<T>], unknown: &str) -> Option<String> {
-    let (parent, name) = unknown.rsplit_once('.').unwrap_or(("", unknown));
+    let unknown = unknown.to_lowercase().replace('-', "_");
+    let renamed =
+        OTHER_NAMES.iter().find(|(other, path)| *other == unknown && keys.iter().any(|key| key.path == *path));
+    if let Some((_, path)) = renamed {
+        return Some((*path).to_owned());
+    }
+    let (parent, name) = unknown.rsplit_once('.').unwrap_or(("", &unknown));
     let prefix = if parent.is_empty() { String::new() } else { format!("{parent}.") };
     let neighbours = keys.iter().filter_map(|key| key.path.strip_prefix(&prefix)?.split('.').next());
     let elsewhere = || keys.iter().find(|key| key.path.ends_with(&format!(".{name}"))).map(|key| key.path);
@@ -158,7 +173,8 @@ keys! {
         server.listen: "Address of the client port. A non-loopback address demands an explicit [auth].";
         server.admin_listen: "Address of the admin port: probes, metrics, HTTP API. Beyond loopback the API answers only with a key\n(admin.keys).";
         server.demo: "Demo chat page on `/`. True only without a configuration file, on loopback.";
-        server.allowed_origins: "Origins of other sites whose pages may connect, as \"https://chat.example.com\", or \"*\" for all.\nPages of the same host and clients without Origin may always connect.";
+        server.health_path: "Path on the client port that responds like /readyz, such as \"/healthz\", for platforms that probe only that port.";
+        server.allowed_origins: "Origins of other sites and apps that may connect: \"https://chat.example.com\", \"https://*.example.com\",\n\"capacitor://localhost\", or \"*\" for all. Pages of the same host and clients without Origin may always connect.";
         server.trusted_proxies: "Networks of proxies whose X-Forwarded-For, -Proto and -Host are believed, as \"10.0.0.0/8\".\nOf everybody else they are ignored: the client is who connects.";
         server.proxy_protocol: "Connections from `trusted_proxies` begin with a PROXY protocol header (version 1 or 2) that names the client: what\nbalancers send that only pass bytes on. Of everybody else such a header is refused.";
         server.shards: "Threads that serve clients, 1-64. Default: one per core.";
@@ -167,7 +183,7 @@ keys! {
 
         admin.ui: "Serve the Socket.IO Admin UI on the client port, in the namespace \"/admin\", to those who sign in with a key of admin.keys.";
 
-        socketio.path: "Path of the Socket.IO endpoint; begins and ends with a slash.";
+        socketio.path: "Path of the Socket.IO endpoint; begins with a slash. It is served with and without the last slash.";
         socketio.ping_interval: "Time between a pong and the next ping.";
         socketio.ping_timeout: "How long a pong may take before the connection counts as dead.";
         socketio.upgrade_timeout: "How long a WebSocket may probe before the upgrade is given up.";
@@ -281,7 +297,8 @@ keys! {
 keys! {
     /// Every key of a `[[namespace]]`.
     NAMESPACE_KEYS: Namespace {
-        name: "Name; begins with a slash. Clients that ask for none get \"/\".";
+        name: "Name; begins with a slash. Clients that ask for none get \"/\". `*` stands for any text, as in \"/tenant-*\".";
+        max_names: "For a name with `*`: how many matching namespaces may have clients on one node at a time.";
         class: "\"ordered\": one order per room, with history. \"ephemeral\": sent to whoever is there, kept nowhere.";
         presence: "Members can be listed, and announced to each other.";
         history.size: "Newest messages kept per room. Default: what [store] says.";

@@ -5,17 +5,22 @@
 
 use std::time::Duration;
 
-use super::value::{Setting, choice, quote};
+use super::value::{Setting, choice, quote, word};
 use super::{History, Raw};
 
 /// How long a client may be away by default.
 pub(crate) const RECOVERY_WINDOW: Duration = Duration::from_secs(120);
 
+/// How many namespaces that match one pattern may be in use on a node by default.
+pub(super) const MAX_NAMES: usize = 10_000;
+
 /// One `[[namespace]]`.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Namespace {
-    /// Its name; begins with `/`, unique.
+    /// Its name; begins with `/`, unique. With `*`, which stands for any text, it is a pattern for many namespaces.
     pub name: String,
+    /// For a pattern: how many matching namespaces may have sockets on one node at a time.
+    pub max_names: usize,
     /// Whether messages have an order and a history.
     pub class: Class,
     /// Whether members can be listed and announced.
@@ -42,10 +47,31 @@ pub struct Namespace {
     pub rooms: Vec<RoomRule>,
 }
 
+impl Namespace {
+    /// Whether its name is a pattern.
+    pub fn is_pattern(&self) -> bool {
+        self.name.contains('*')
+    }
+
+    /// Whether a name could match both entries. Only the text before the first `*` and after the last is compared, so the
+    /// result can be a false yes, but never a false no.
+    pub(super) fn may_overlap(&self, other: &Namespace) -> bool {
+        let ((head, tail), (other_head, other_tail)) = (self.ends(), other.ends());
+        let covers = |entry: &Namespace, fits: bool| entry.is_pattern() && fits;
+        (covers(self, other_head.starts_with(head)) || covers(other, head.starts_with(other_head)))
+            && (covers(self, other_tail.ends_with(tail)) || covers(other, tail.ends_with(other_tail)))
+    }
+
+    fn ends(&self) -> (&str, &str) {
+        (self.name.split('*').next().unwrap_or_default(), self.name.rsplit('*').next().unwrap_or_default())
+    }
+}
+
 impl Default for Namespace {
     fn default() -> Namespace {
         Namespace {
             name: String::new(),
+            max_names: MAX_NAMES,
             class: Class::Ordered,
             presence: true,
             history: HistoryRule::default(),
@@ -142,17 +168,11 @@ pub enum Recovery {
 
 impl Setting for Recovery {
     fn read(raw: &Raw) -> Result<Self, String> {
-        match raw {
-            Raw::Bool(false) => Ok(Recovery::Off),
-            Raw::Bool(true) => Ok(Recovery::Asked),
-            Raw::Text(word) if word == "always" => Ok(Recovery::Always),
-            Raw::Text(_)
-            | Raw::Integer(_)
-            | Raw::List(_)
-            | Raw::Word(_)
-            | Raw::Table(_)
-            | Raw::Tables(_)
-            | Raw::Other(_) => Err("needs true, false or \"always\"".to_owned()),
+        match bool::read(raw) {
+            Ok(false) => Ok(Recovery::Off),
+            Ok(true) => Ok(Recovery::Asked),
+            Err(_) if word(raw).as_deref() == Some("always") => Ok(Recovery::Always),
+            Err(_) => Err("needs true, false or \"always\"".to_owned()),
         }
     }
 

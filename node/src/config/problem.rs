@@ -67,6 +67,8 @@ pub enum Code {
     Key,
     /// A secret lies open on this machine: a warning.
     Readable,
+    /// A file or a variable looks like configuration but is not read: a warning.
+    Ignored,
 }
 
 impl Code {
@@ -84,12 +86,13 @@ impl Code {
             Code::Tls => "C023",
             Code::Key => "C024",
             Code::Readable => "C030",
+            Code::Ignored => "C031",
         }
     }
 
     /// Whether a node can start with it, although it should not.
     pub fn is_warning(self) -> bool {
-        self == Code::Readable
+        matches!(self, Code::Readable | Code::Ignored)
     }
 
     fn severity(self) -> &'static str {
@@ -111,7 +114,7 @@ pub struct Problem {
 }
 
 impl Problem {
-    pub(super) fn new(code: Code, message: impl Into<String>) -> Problem {
+    pub(crate) fn new(code: Code, message: impl Into<String>) -> Problem {
         Problem { code, message: message.into(), origin: None, hint: None }
     }
 
@@ -129,7 +132,7 @@ impl Problem {
         })
     }
 
-    pub(super) fn hint(mut self, hint: impl Into<String>) -> Problem {
+    pub(crate) fn hint(mut self, hint: impl Into<String>) -> Problem {
         self.hint = Some(hint.into());
         self
     }

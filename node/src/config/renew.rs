@@ -9,7 +9,7 @@
 use std::collections::BTreeMap;
 
 use super::{
-    Auth, Config, Jwt, KEYS, Loaded, Log, Namespace, Problem, Server, SocketIo, Store, check,
+    Auth, Code, Config, Jwt, KEYS, Loaded, Log, Namespace, Problem, Server, SocketIo, Store, check,
     key::{Line, Shown, lines},
 };
 
@@ -44,7 +44,7 @@ pub(crate) fn renew(running: &Config, found: &Loaded) -> Result<Config, Vec<Prob
         namespaces: namespaces(&running.namespaces, new.namespaces),
         ..running.clone()
     };
-    let mut problems = Vec::new();
+    let mut problems = takeovers(&running.namespaces, &config.namespaces);
     check::check(&config, &found.origins, &mut problems);
     if problems.iter().all(|problem| problem.code.is_warning()) { Ok(config) } else { Err(problems) }
 }
@@ -57,6 +57,20 @@ fn namespaces(running: &[Namespace], found: Vec<Namespace>) -> Vec<Namespace> {
         None => new,
     });
     renewed.chain(kept).collect()
+}
+
+/// A new entry can take namespaces with connected sockets from a running pattern. That must not change their class or
+/// their recovery.
+fn takeovers(running: &[Namespace], renewed: &[Namespace]) -> Vec<Problem> {
+    let added = renewed.iter().filter(|new| running.iter().all(|old| old.name != new.name));
+    let conflict = |new: &Namespace| {
+        let differs = |old: &Namespace| (old.class, old.recovery) != (new.class, new.recovery);
+        let old = running.iter().find(|old| old.is_pattern() && old.may_overlap(new) && differs(old))?;
+        let (new, old) = (&new.name, &old.name);
+        let message = format!("the new namespace {new:?} overlaps {old:?} and has another \"class\" or \"recovery\"");
+        Some(Problem::new(Code::Conflict, message).hint("restart the node to add it"))
+    };
+    added.filter_map(conflict).collect()
 }
 
 /// What differs, in words for a log: `limits.per_ip = 5`, or `namespace["/chat"] is new`. No value is a secret (`key`).
@@ -141,6 +155,22 @@ mod tests {
         ];
         assert_eq!(taken, expected);
         assert_eq!(waits, ["namespace[\"/\"].class = \"ephemeral\"", "namespace[\"/old\"] is gone"]);
+    }
+
+    #[test]
+    fn a_new_entry_cannot_change_the_class_of_namespaces_that_a_pattern_serves() {
+        let before = "[[namespace]]\nname = \"/tenant-*\"";
+        let add = |name: &str, class: &str| {
+            let after = format!("{before}\n[[namespace]]\nname = \"{name}\"\nclass = \"{class}\"");
+            renew(&loaded(before).config, &loaded(&after))
+        };
+        for name in ["/tenant-1", "/tenant-eu-*", "/*-cursors"] {
+            assert!(add(name, "ordered").is_ok(), "{name}");
+            assert!(add(name, "ephemeral").unwrap_err()[0].message.contains("overlaps"), "{name}");
+        }
+        for name in ["/cursors", "/tenant", "/team-*"] {
+            assert!(add(name, "ephemeral").is_ok(), "{name}");
+        }
     }
 
     #[test]

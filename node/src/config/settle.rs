@@ -26,6 +26,7 @@ pub(super) fn defaults(facts: &Facts) -> Config {
             listen: loopback(3000),
             admin_listen: loopback(3001),
             demo: false,
+            health_path: None,
             allowed_origins: Origins::default(),
             trusted_proxies: Networks::default(),
             proxy_protocol: false,

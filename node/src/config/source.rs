@@ -11,14 +11,15 @@ use toml::de::{DeString, DeTable, DeValue};
 
 use super::key::{self, KEYS, Key, Row};
 use super::value::{Node, Raw, Setting, Table};
-use super::{Code, Config, Origin, Problem};
+use super::{Code, Config, Origin, Problem, encoding, environment};
 
 /// Everything a configuration is made from.
 #[derive(Clone, Debug)]
 pub struct Sources {
     /// The configuration file, if one was named.
     pub file: Option<File>,
-    /// Environment variables that are configuration: `STARLING_` with a `__`. Others are ignored.
+    /// Environment variables that are configuration: `STARLING_` with a `__`. Others are ignored, with a warning if they
+    /// resemble one.
     pub environment: Vec<(String, String)>,
     /// Flags that were given.
     pub flags: Vec<Flag>,
@@ -41,12 +42,14 @@ const FILE_BYTES_MAX: u64 = 1 << 20;
 impl File {
     /// Reads the file of this name, as far as it can be.
     pub fn read(name: String) -> File {
-        let mut text = String::new();
-        let read = std::fs::File::open(&name)
-            .and_then(|file| file.take(FILE_BYTES_MAX + 1).read_to_string(&mut text))
-            .map_err(|error| error.to_string());
-        let fits = |_| if text.len() as u64 > FILE_BYTES_MAX { Err("larger than 1 MiB".to_owned()) } else { Ok(text) };
-        File { name, text: read.and_then(fits) }
+        let mut bytes = Vec::new();
+        let read = std::fs::File::open(&name).and_then(|file| file.take(FILE_BYTES_MAX + 1).read_to_end(&mut bytes));
+        let text = match read {
+            Ok(length) if length as u64 > FILE_BYTES_MAX => Err("larger than 1 MiB".to_owned()),
+            Ok(_) => encoding::decode(&bytes),
+            Err(error) => Err(error.to_string()),
+        };
+        File { name, text }
     }
 }
 
@@ -166,27 +169,22 @@ fn unknown<T>(keys: &[Key<T>], above: &str, name: &str, origin: &Origin) -> Prob
     let problem = Problem::new(Code::UnknownKey, format!("unknown key \"{above}{name}\"")).at(Some(origin));
     match key::suggestion(keys, name) {
         Some(nearest) => problem.hint(format!("did you mean \"{nearest}\"?")),
+        None if key::is_section(KEYS, name.rsplit('.').next().unwrap_or(name)) => {
+            problem.hint("a line belongs to the table header above it: move this one to the top of the file")
+        }
         None => problem,
     }
 }
 
 fn read_environment(variables: &[(String, String)], config: &mut Config, notes: &mut Notes) {
     for (name, value) in variables {
-        let Some(rest) = name.strip_prefix("STARLING_").filter(|rest| rest.contains("__")) else { continue };
-        // Templates often leave a variable empty to say "not set".
-        let path = rest.replace("__", ".").to_lowercase();
-        let origin = Origin::Environment(name.clone());
-        let repeated = KEYS.iter().find(|key| key.repeats && path.starts_with(key.path));
-        match (key::find(KEYS, &path), repeated) {
-            (_, Some(table)) => {
-                let problem = Problem::new(Code::UnknownKey, format!("unknown key \"{path}\"")).at(Some(&origin));
-                notes.problems.push(problem.hint(format!("[[{}]] is written in the file only", table.path)));
+        match environment::read(name, value) {
+            Ok(Some((key, raw))) => {
+                let origin = Origin::Environment(name.clone());
+                (key.set)(config, &Entry { path: key.path.to_owned(), raw, origin }, notes);
             }
-            (Some(_), None) if value.is_empty() => {}
-            (Some(key), None) => {
-                (key.set)(config, &Entry { path, raw: Raw::Word(value.clone()), origin }, notes);
-            }
-            (None, None) => notes.problems.push(unknown(KEYS, "", &path, &origin)),
+            Ok(None) => {}
+            Err(problem) => notes.problems.push(problem),
         }
     }
 }
@@ -206,7 +204,9 @@ fn read_file(file: &File, config: &mut Config, notes: &mut Notes) -> bool {
     if let Some(error) = first {
         let origin = error.span().map(|span| origin(span.start));
         let message = format!("not TOML: {}", error.message());
-        notes.problems.push(Problem::new(Code::Syntax, message).at(origin.as_ref()));
+        let line = origin.as_ref().and_then(|origin| text.lines().nth(origin.place().0.saturating_sub(1)));
+        let hint = line.and_then(encoding::lookalike);
+        notes.problems.push(Problem { hint, ..Problem::new(Code::Syntax, message).at(origin.as_ref()) });
         return false;
     }
     notes.read_table(config, KEYS, ("", ""), &nodes(table.get_ref(), &origin));

@@ -1,5 +1,7 @@
 //! Tests of the configuration: one table of refusals, then precedence, origins, defaults, and the texts made from keys.
 
+mod spellings;
+
 use std::fs;
 use std::io::Write;
 use std::net::SocketAddr;
@@ -121,8 +123,8 @@ const REFUSED: &[(&str, &str)] = &[
         r#"error[C012]: "server.listen" needs an IP address and a port such as "127.0.0.1:3000", found the number 3000 at s.toml:2:1"#,
     ),
     (
-        "[server]\nlisten = \"localhost:3000\"",
-        r#"error[C012]: "server.listen" needs an IP address and a port such as "127.0.0.1:3000", found "localhost:3000" at s.toml:2:1"#,
+        "[server]\nlisten = \"chat.example:3000\"",
+        r#"error[C012]: "server.listen" needs an IP address and a port such as "127.0.0.1:3000", found "chat.example:3000" at s.toml:2:1"#,
     ),
     (
         "[socketio]\nping_interval = 25",
@@ -133,8 +135,8 @@ const REFUSED: &[(&str, &str)] = &[
         r#"error[C012]: "socketio.ping_interval" needs a duration with a unit such as "25s", found "25" at s.toml:2:1"#,
     ),
     (
-        "[socketio]\nmax_payload = 65536",
-        r#"error[C012]: "socketio.max_payload" needs a size with a unit such as "64KiB", found the number 65536 at s.toml:2:1"#,
+        "[socketio]\nmax_payload = -65536",
+        r#"error[C012]: "socketio.max_payload" needs a size with a unit such as "64KiB", found the number -65536 at s.toml:2:1"#,
     ),
     (
         "[limits]\nqueue_bytes = \"-1KiB\"",
@@ -175,7 +177,7 @@ const REFUSED: &[(&str, &str)] = &[
     ),
     (
         "[socketio]\npath = \"socket.io\"",
-        r#"error[C012]: "socketio.path" must begin and end with a slash, found "socket.io" at s.toml:2:1 (for example "/socket.io/")"#,
+        r#"error[C012]: "socketio.path" must begin with a slash, found "socket.io" at s.toml:2:1 (for example "/socket.io/")"#,
     ),
     (
         "[socketio]\nbuiltin_prefix = \"\"",

@@ -1,12 +1,12 @@
 //! Values as they are written, and how each type is read from them and shown again.
 //!
 //! Invariants: `Setting::read(literal(x)) == x` for every type; an error says what would have been right, never how
-//! parsing failed; a size or a duration without a unit is refused, because a guess would be wrong for somebody.
+//! parsing failed; letter case and surrounding spaces do not count in words, numbers and units; a duration without a unit
+//! is refused, because seconds and milliseconds are equally likely.
 
-use std::collections::BTreeSet;
 use std::fmt;
 use std::net::{IpAddr, SocketAddr};
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use ipnet::IpNet;
@@ -78,6 +78,11 @@ pub(super) fn text(raw: &Raw) -> Option<&str> {
     }
 }
 
+/// The text in lower case and without surrounding spaces.
+pub(super) fn word(raw: &Raw) -> Option<String> {
+    text(raw).map(|text| text.trim().to_ascii_lowercase())
+}
+
 /// A TOML basic string.
 pub(super) fn quote(text: &str) -> String {
     toml::Value::String(text.to_owned()).to_string()
@@ -89,17 +94,17 @@ pub(super) fn list(items: &[String]) -> String {
 
 impl Setting for bool {
     fn read(raw: &Raw) -> Result<Self, String> {
-        match raw {
-            Raw::Bool(value) => Ok(*value),
-            Raw::Word(word) if word == "true" => Ok(true),
-            Raw::Word(word) if word == "false" => Ok(false),
-            Raw::Word(_)
-            | Raw::Text(_)
-            | Raw::Integer(_)
-            | Raw::List(_)
-            | Raw::Table(_)
-            | Raw::Tables(_)
-            | Raw::Other(_) => Err("needs true or false".to_owned()),
+        if let Raw::Bool(value) = raw {
+            return Ok(*value);
+        }
+        // Variables have no types, so they use all the customary words.
+        let is_variable = matches!(raw, Raw::Word(_));
+        match word(raw).as_deref() {
+            Some("true") => Ok(true),
+            Some("false") => Ok(false),
+            Some("1" | "yes" | "on") if is_variable => Ok(true),
+            Some("0" | "no" | "off") if is_variable => Ok(false),
+            Some(_) | None => Err("needs true or false".to_owned()),
         }
     }
     fn literal(&self) -> String {
@@ -110,8 +115,8 @@ impl Setting for bool {
 fn integer<T: TryFrom<i64>>(raw: &Raw) -> Option<T> {
     let number = match raw {
         Raw::Integer(number) => Some(*number),
-        Raw::Word(word) => word.parse().ok(),
-        Raw::Text(_) | Raw::Bool(_) | Raw::List(_) | Raw::Table(_) | Raw::Tables(_) | Raw::Other(_) => None,
+        Raw::Word(digits) | Raw::Text(digits) => digits.trim().parse().ok(),
+        Raw::Bool(_) | Raw::List(_) | Raw::Table(_) | Raw::Tables(_) | Raw::Other(_) => None,
     };
     number.and_then(|number| T::try_from(number).ok())
 }
@@ -143,9 +148,26 @@ impl Setting for String {
     }
 }
 
+/// Refuses a path that was meant for a shell to expand. Taken literally, it would create a folder named `~` or `$HOME`.
+///
+/// # Errors
+/// The end of a sentence that begins with the name of the setting.
+pub(crate) fn check_path(path: &Path) -> Result<(), &'static str> {
+    let path = path.to_string_lossy();
+    if path.starts_with(['~', '$']) || path.contains("${") || path.contains("$(") {
+        Err("needs a full or relative path: `~` and variables are not expanded")
+    } else if path.trim_matches(|c: char| c.is_whitespace() || c == '"' || c == '\'') != path {
+        Err("needs a path without spaces or extra quotes around it")
+    } else {
+        Ok(())
+    }
+}
+
 impl Setting for PathBuf {
     fn read(raw: &Raw) -> Result<Self, String> {
-        text(raw).filter(|path| !path.is_empty()).map(PathBuf::from).ok_or_else(|| "needs a path in quotes".to_owned())
+        let path = text(raw).filter(|path| !path.is_empty()).map(PathBuf::from).ok_or("needs a path in quotes")?;
+        check_path(&path)?;
+        Ok(path)
     }
     fn literal(&self) -> String {
         quote(&self.to_string_lossy())
@@ -154,7 +176,9 @@ impl Setting for PathBuf {
 
 impl Setting for SocketAddr {
     fn read(raw: &Raw) -> Result<Self, String> {
-        let parsed = text(raw).and_then(|address| address.parse().ok());
+        let address = word(raw).unwrap_or_default();
+        let local = address.strip_prefix("localhost:").map(|port| format!("127.0.0.1:{port}"));
+        let parsed = local.unwrap_or(address).parse().ok();
         parsed.ok_or_else(|| "needs an IP address and a port such as \"127.0.0.1:3000\"".to_owned())
     }
     fn literal(&self) -> String {
@@ -164,7 +188,11 @@ impl Setting for SocketAddr {
 
 impl Setting for Duration {
     fn read(raw: &Raw) -> Result<Self, String> {
-        let parsed = text(raw).and_then(|duration| humantime::parse_duration(duration).ok());
+        // humantime reads `M` as months, while its author may have meant minutes.
+        if text(raw).is_some_and(|text| text.split(|c: char| !c.is_alphabetic()).any(|unit| unit == "M")) {
+            return Err("needs \"m\" for minutes or \"months\": \"M\" is ambiguous".to_owned());
+        }
+        let parsed = word(raw).and_then(|duration| humantime::parse_duration(&duration).ok());
         parsed.ok_or_else(|| "needs a duration with a unit such as \"25s\"".to_owned())
     }
     fn literal(&self) -> String {
@@ -184,11 +212,11 @@ impl<T: Setting> Setting for Option<T> {
 impl Setting for Vec<String> {
     fn read(raw: &Raw) -> Result<Self, String> {
         match raw {
-            Raw::List(items) => Ok(items.clone()),
-            Raw::Word(word) => {
-                Ok(word.split(',').map(str::trim).filter(|item| !item.is_empty()).map(str::to_owned).collect())
+            Raw::List(items) => Ok(items.iter().map(|item| item.trim().to_owned()).collect()),
+            Raw::Word(items) | Raw::Text(items) => {
+                Ok(items.split(',').map(str::trim).filter(|item| !item.is_empty()).map(str::to_owned).collect())
             }
-            Raw::Text(_) | Raw::Integer(_) | Raw::Bool(_) | Raw::Table(_) | Raw::Tables(_) | Raw::Other(_) => {
+            Raw::Integer(_) | Raw::Bool(_) | Raw::Table(_) | Raw::Tables(_) | Raw::Other(_) => {
                 Err("needs a list of texts such as [\"a\", \"b\"]".to_owned())
             }
         }
@@ -198,7 +226,7 @@ impl Setting for Vec<String> {
     }
 }
 
-/// An amount of bytes, written with a unit: `"64KiB"`, `"1MB"`.
+/// An amount of bytes, written as a whole number or with a unit: `"64KiB"`, `"1MB"`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Size(pub u64);
 
@@ -211,10 +239,11 @@ impl Size {
 
 impl Setting for Size {
     fn read(raw: &Raw) -> Result<Self, String> {
-        let parsed = text(raw)
-            .filter(|size| size.ends_with(|last: char| last.is_ascii_alphabetic()))
-            .and_then(|size| size.parse::<bytesize::ByteSize>().ok());
-        parsed.map(|size| Size(size.as_u64())).ok_or_else(|| "needs a size with a unit such as \"64KiB\"".to_owned())
+        let with_unit = || {
+            let size = word(raw).filter(|size| size.ends_with(|last: char| last.is_ascii_alphabetic()))?;
+            size.parse::<bytesize::ByteSize>().ok().map(|size| size.as_u64())
+        };
+        integer(raw).or_else(with_unit).map(Size).ok_or_else(|| "needs a size with a unit such as \"64KiB\"".to_owned())
     }
     fn literal(&self) -> String {
         const UNITS: [(u64, &str); 6] = [
@@ -247,10 +276,9 @@ macro_rules! choice {
 
         impl $crate::config::value::Setting for $name {
             fn read(raw: &$crate::config::Raw) -> Result<Self, String> {
-                match $crate::config::value::text(raw) {
-                    $(Some($word) => Ok($name::$variant),)+
-                    Some(_) | None => Err(format!("needs one of {}", [$(concat!("\"", $word, "\"")),+].join(", "))),
-                }
+                let word = $crate::config::value::word(raw).unwrap_or_default().replace('-', "_");
+                let found = [$($name::$variant),+].into_iter().find(|it| it.as_str().eq_ignore_ascii_case(&word));
+                found.ok_or_else(|| format!("needs one of {}", [$(concat!("\"", $word, "\"")),+].join(", ")))
             }
             fn literal(&self) -> String {
                 $crate::config::value::quote(self.as_str())
@@ -301,7 +329,8 @@ pub struct Transports {
 
 impl Setting for Transports {
     fn read(raw: &Raw) -> Result<Self, String> {
-        let words = Vec::<String>::read(raw).unwrap_or_default();
+        let mut words = Vec::<String>::read(raw).unwrap_or_default();
+        words.iter_mut().for_each(|word| word.make_ascii_lowercase());
         let known = |word: &String| word == "polling" || word == "websocket";
         if words.is_empty() || !words.iter().all(known) {
             return Err("needs a list of \"polling\" and \"websocket\", at least one".to_owned());
@@ -312,51 +341,6 @@ impl Setting for Transports {
     fn literal(&self) -> String {
         let words = [(self.polling, "polling"), (self.websocket, "websocket")];
         list(&words.iter().filter(|(on, _)| *on).map(|(_, word)| (*word).to_owned()).collect::<Vec<_>>())
-    }
-}
-
-/// Origins whose pages may connect (OWASP: exact scheme, host and port; never a pattern).
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Origins {
-    /// Every origin may connect.
-    pub any: bool,
-    /// These may, in lower case.
-    pub exact: BTreeSet<String>,
-}
-
-impl Origins {
-    /// Every origin.
-    pub fn any() -> Origins {
-        Origins { any: true, exact: BTreeSet::new() }
-    }
-
-    /// Whether it is one of them.
-    pub fn contains(&self, origin: &str) -> bool {
-        self.any || self.exact.contains(&origin.to_ascii_lowercase())
-    }
-}
-
-impl Setting for Origins {
-    fn read(raw: &Raw) -> Result<Self, String> {
-        const EXPECTED: &str = "needs a list of origins such as [\"https://chat.example.com\"], or [\"*\"]";
-        let mut origins = Origins::default();
-        for item in Vec::<String>::read(raw).map_err(|_| EXPECTED.to_owned())? {
-            if item == "*" {
-                origins.any = true;
-                continue;
-            }
-            let item = item.to_ascii_lowercase();
-            let authority = item.strip_prefix("https://").or_else(|| item.strip_prefix("http://")).unwrap_or_default();
-            if authority.is_empty() || authority.contains(['/', '?', '#', '@', '*', ' ']) {
-                return Err(EXPECTED.to_owned());
-            }
-            origins.exact.insert(item);
-        }
-        Ok(origins)
-    }
-    fn literal(&self) -> String {
-        let any = self.any.then(|| "*".to_owned());
-        list(&any.into_iter().chain(self.exact.iter().cloned()).collect::<Vec<_>>())
     }
 }
 

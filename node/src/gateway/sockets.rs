@@ -134,8 +134,13 @@ impl Gateway {
         let recovery = if old { Recovery::Off } else { self.settings.policy.recovery(&asker.namespace) };
         let wish = Wish::of(recovery, auth.as_deref());
         let entrance = Entrance { identity, auth, greeting };
+        if !self.settings.policy.enter_namespace(&asker.namespace) {
+            self.tally.rejected.push(RejectReason::Namespaces);
+            let why = Refused::new(Code::LimitReached, "too many namespaces of this pattern are in use (max_names)");
+            return self.refuse_connect(asker.key, asker.namespace, why.connect_error());
+        }
         if !self.make_socket(&asker) {
-            return;
+            return self.settings.policy.leave_namespace(&asker.namespace);
         }
         match wish {
             Some(Wish::Begin) => self.begin_session(&asker, entrance, now),
@@ -335,6 +340,7 @@ impl Gateway {
         self.sockets.remove(&socket.id);
         self.laters.forget(&socket.id);
         self.tally.sockets -= 1;
+        self.settings.policy.leave_namespace(namespace);
         for (_, token) in &socket.joining {
             self.cancel_join(*token);
         }

@@ -201,3 +201,41 @@ proptest! {
         prop_assert_eq!(decide(&own, nobody), Err(Denied::Forbidden));
     }
 }
+
+const PATTERNS: &str = r#"
+namespace = [
+  { name = "/tenant-*", allow_join = "anonymous", max_names = 2 },
+  { name = "/tenant-*/cursors", class = "ephemeral" },
+  { name = "/tenant-closed" },
+]
+"#;
+
+#[test]
+fn an_exact_namespace_wins_over_a_pattern_and_a_longer_pattern_over_a_shorter() {
+    let policy = policy(PATTERNS);
+    let may_join = |namespace| policy.decide(namespace, "lobby", Action::Join, Subject::default()).is_ok();
+    assert_eq!(
+        ["/tenant-1", "/tenant-closed", "/tenant-1/cursors", "/other"].map(may_join),
+        [true, false, false, false]
+    );
+    assert_eq!(["/tenant-1", "/tenant-1/cursors"].map(|name| policy.class(name)), [Class::Ordered, Class::Ephemeral]);
+    for name in ["/", "/tenant", "/tenant-\0", "/tenant-a,b", "/tenant-a#b", &format!("/tenant-{}", "a".repeat(2_000))]
+    {
+        assert!(!policy.has(name), "{name:?}");
+    }
+}
+
+#[test]
+fn a_pattern_bounds_the_namespaces_in_use_also_across_a_reload() {
+    let first = policy(PATTERNS);
+    assert_eq!(["/tenant-1", "/tenant-2", "/tenant-2"].map(|name| first.enter_namespace(name)), [true; 3]);
+    let mut second = policy(PATTERNS);
+    second.succeed(&first);
+    assert!(!second.enter_namespace("/tenant-3"));
+    assert!(second.enter_namespace("/tenant-closed") && second.enter_namespace("/tenant-3/cursors"));
+    second.leave_namespace("/tenant-2");
+    assert!(!second.enter_namespace("/tenant-3"), "one socket is left in /tenant-2");
+    second.leave_namespace("/tenant-2");
+    assert!(second.enter_namespace("/tenant-3"));
+    assert_eq!(second.matched_namespaces(9), ["/tenant-1", "/tenant-3", "/tenant-3/cursors"]);
+}

@@ -105,7 +105,8 @@ impl Configuration {
         let mut needs_restart = changes(&config, &found.config);
         context.gate.renew(&config);
         context.addresses.set_limits(&config.limits);
-        let settings = Settings::new(config);
+        let mut settings = Settings::new(config);
+        settings.policy.succeed(&before.policy);
         if settings.policy.longest_ttl() > self.kept {
             needs_restart.push(format!("a store that keeps history for longer than {} s", self.kept.as_secs()));
         }

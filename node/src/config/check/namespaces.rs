@@ -5,7 +5,7 @@
 use std::{collections::BTreeSet, time::Duration};
 
 use super::{Checker, Code, HISTORY_SIZE_MAX, HISTORY_TTL_MAX, HISTORY_TTL_MIN, quote};
-use crate::config::{Class, HistoryRule, Namespace, Recovery, RoomRule, Who};
+use crate::config::{Class, HistoryRule, Namespace, Recovery, RoomRule, Who, namespace::MAX_NAMES};
 
 const RECOVERY_WINDOW_MIN: Duration = Duration::from_secs(1);
 /// A record is kept twice as long.
@@ -23,6 +23,7 @@ pub(super) fn check(checker: &mut Checker<'_>) {
     for (number, namespace) in config.namespaces.iter().enumerate() {
         let at = format!("namespace[{number}]");
         name(checker, &at, namespace, &mut names);
+        max_names(checker, &at, namespace);
         useless(checker, &at, namespace);
         history(checker, &at, namespace.class, &namespace.history);
         recovery(checker, &at, namespace);
@@ -43,9 +44,22 @@ fn name<'a>(checker: &mut Checker<'_>, at: &str, namespace: &'a Namespace, names
     if !name.starts_with('/') || name.len() > max || name.chars().any(|c| c.is_control() || c == ',' || c == '?') {
         let needs = format!("needs a slash and up to {max} bytes without `,` and `?`, found {}", quote(name));
         checker.refuse(Code::Value, &at, format!("the name of a namespace {needs}"), "for example \"/\" or \"/chat\"");
+    } else if name.trim_end() != name {
+        checker.refuse(Code::Value, &at, format!("the name of a namespace ends in a space: {}", quote(name)), "");
+    } else if namespace.is_pattern() && name.contains(['{', '}', '#']) {
+        let message = format!("a pattern of namespaces cannot contain `{{`, `}}` or `#`, found {}", quote(name));
+        checker.refuse(Code::Value, &at, message, "for example \"/tenant-*\"");
     } else if !names.insert(name) {
         let message = format!("namespace {} is written twice", quote(name));
         checker.refuse(Code::Conflict, &at, message, "put its rules for rooms into one [[namespace]]");
+    }
+}
+
+fn max_names(checker: &mut Checker<'_>, at: &str, namespace: &Namespace) {
+    if namespace.is_pattern() {
+        checker.within(&format!("{at}.max_names"), &namespace.max_names, &1, &1_000_000);
+    } else if namespace.max_names != MAX_NAMES {
+        no_effect(checker, at, "max_names", "\"name\" has no `*`");
     }
 }
 

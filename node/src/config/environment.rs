@@ -1,0 +1,91 @@
+//! Environment variables: which key a name sets, and what a value means.
+//!
+//! Invariants: a value gives the same result whether or not a shell removed its quotes, because `docker --env-file` and
+//! Kubernetes pass them on; a name that differs from a key's variable only in underscores or letter case is reported.
+
+use super::key::{self, KEYS, Key};
+use super::{Code, Origin, Problem, Raw};
+
+const PREFIX: &str = "STARLING_";
+
+/// The key that a variable sets; `None` if the variable is not configuration.
+///
+/// # Errors
+/// An error for an unknown key, or a warning for a variable that is ignored but was probably meant as configuration.
+fn key_of(name: &str) -> Result<Option<&'static Key>, Problem> {
+    let origin = Origin::Environment(name.to_owned());
+    let Some(rest) = name.strip_prefix(PREFIX).filter(|rest| rest.contains("__")) else {
+        let warning = |hint| Problem::new(Code::Ignored, format!("the variable {name} is ignored")).hint(hint);
+        return ignored_hint(name).map(warning).map_or(Ok(None), Err);
+    };
+    let path = rest.replace("__", ".").to_lowercase();
+    let hint = if let Some(table) = KEYS.iter().find(|key| key.repeats && path.starts_with(key.path)) {
+        Some(format!("[[{}]] is written in the file only", table.path))
+    } else if let Some(key) = key::find(KEYS, &path) {
+        return Ok(Some(key));
+    } else if let Some(key) = resembled(name) {
+        Some(format!("did you mean {}?", key.variable()))
+    } else {
+        key::suggestion(KEYS, &path).map(|nearest| format!("did you mean \"{nearest}\"?"))
+    };
+    Err(Problem { hint, ..Problem::new(Code::UnknownKey, format!("unknown key \"{path}\"")).at(Some(&origin)) })
+}
+
+fn ignored_hint(name: &str) -> Option<String> {
+    if ["STARLING_CONFIG", "STARLING_CONFIG_FILE"].contains(&name) {
+        return Some("name the file with --config".to_owned());
+    }
+    resembled(name).map(|key| format!("did you mean {}, with two underscores?", key.variable()))
+}
+
+/// The key whose variable has the same letters as `name`.
+fn resembled(name: &str) -> Option<&'static Key> {
+    let letters = |text: &str| text.replace(['_', '.', '-', ' '], "").to_ascii_lowercase();
+    let name = letters(name);
+    let wanted = name.strip_prefix("starling")?;
+    let renamed = key::OTHER_NAMES.iter().find(|(other, _)| letters(other) == wanted).map(|(_, path)| *path);
+    KEYS.iter().find(|key| !key.repeats && (letters(key.path) == wanted || Some(key.path) == renamed))
+}
+
+/// The key that a variable sets, and its value. `None` if it sets nothing: templates write an empty value for "not set".
+///
+/// # Errors
+/// As [`key_of`], or an error for a value that has swallowed a comment or further lines of an environment file.
+pub(super) fn read(name: &str, value: &str) -> Result<Option<(&'static Key, Raw)>, Problem> {
+    let Some(key) = key_of(name)? else { return Ok(None) };
+    let value = value.trim();
+    let is_quoted = unquoted(value) != value;
+    // A list may span lines, as a YAML block writes it: each line but the last then ends in a comma.
+    let continues = |line: &str| line.trim_end().ends_with(',');
+    let mut lines = value.split(['\r', '\n']).filter(|line| !line.trim().is_empty()).rev().skip(1);
+    let (found, hint) = if !lines.all(continues) && list_of(value).is_none() {
+        ("a line break", "check the line ends of the file that sets it")
+    } else if !is_quoted && value.split_whitespace().any(|word| word.starts_with('#')) {
+        ("a comment", "move it to a line of its own, or put the value in quotes")
+    } else {
+        return Ok(value_of(unquoted(value)).map(|raw| (key, raw)));
+    };
+    // The message leaves the value out, since further lines can hold secrets of other programs.
+    let problem = Problem::new(Code::Value, format!("the value of \"{}\" contains {found}", key.path));
+    Err(problem.at(Some(&Origin::Environment(name.to_owned()))).hint(hint))
+}
+
+fn value_of(text: &str) -> Option<Raw> {
+    if text.is_empty() {
+        return None;
+    }
+    // An IPv6 address begins with a bracket too, but is no valid list.
+    let list = if text.starts_with(['"', '\'']) { list_of(&format!("[{text}]")) } else { list_of(text) };
+    Some(list.map_or_else(|| Raw::Word(text.to_owned()), Raw::List))
+}
+
+/// The text inside one pair of quotes.
+fn unquoted(text: &str) -> &str {
+    let inside = |quote| text.strip_prefix(quote)?.strip_suffix(quote).filter(|inside| !inside.contains(quote));
+    inside('"').or_else(|| inside('\'')).unwrap_or(text)
+}
+
+/// A list of strings as TOML and JSON write it.
+fn list_of(text: &str) -> Option<Vec<String>> {
+    text.parse::<toml::Value>().ok()?.try_into().ok()
+}
