@@ -47,6 +47,7 @@ mod forward;
 mod gateway;
 mod hooks;
 mod http_client;
+mod http_syntax;
 mod introduction;
 mod key;
 mod mailbox;

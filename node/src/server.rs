@@ -8,12 +8,14 @@ mod cors;
 mod door;
 mod guest;
 mod query;
+mod site;
+mod websocket;
 
 use std::{convert::Infallible, rc::Rc, time::Duration};
 
 use bytes::Bytes;
 use guest::{Guest, Visit};
-use http::{HeaderMap, HeaderValue, Method, Request, Response, StatusCode, header};
+use http::{HeaderValue, Method, Request, Response, StatusCode, header};
 use http_body_util::Full;
 use hyper::{body::Incoming, server::conn::http1, service::service_fn};
 use hyper_util::rt::{TokioIo, TokioTimer};
@@ -28,12 +30,13 @@ use tokio::{
     sync::oneshot,
 };
 use tokio_rustls::server::TlsStream;
-use tokio_tungstenite::tungstenite::handshake::derive_accept_key;
+use websocket::{Invalid, is_upgrade};
 
 use crate::{
     admission::{Newcomer, NoPlace},
     clock,
     forward::edge,
+    http_syntax,
     message::Message,
     metrics::{HandshakeError, RejectReason},
     shard::Shard,
@@ -82,16 +85,16 @@ async fn serve(
 
 /// Answers one request of the client port.
 async fn answer(shard: &Rc<Shard>, guest: Guest, request: Request<Incoming>) -> Response<Body> {
+    if let Err(message) = http_syntax::check(&request) {
+        return malformed(shard, message);
+    }
     let context = shard.context();
     let settings = context.settings().clone();
     let origin = request.headers().get(header::ORIGIN).cloned();
-    let path = request.uri().path();
-    let mut response = if path == settings.config.socketio.path {
+    let mut response = if let Some(response) = site::respond(context, &request) {
+        response
+    } else if site::is_same_path(request.uri().path(), &settings.config.socketio.path) {
         engine(shard, guest, request).await
-    } else if let (Some(asset), &Method::GET | &Method::HEAD) =
-        (context.assets.respond(path, request.headers()), request.method())
-    {
-        asset.map(Full::new)
     } else {
         plain(StatusCode::NOT_FOUND, "nothing is served at this path\n")
     };
@@ -100,6 +103,15 @@ async fn answer(shard: &Rc<Shard>, guest: Guest, request: Request<Incoming>) -> 
     if context.stop_accepting.is_cancelled() && response.status() != StatusCode::SWITCHING_PROTOCOLS {
         response.headers_mut().insert(header::CONNECTION, HeaderValue::from_static("close"));
     }
+    response
+}
+
+/// Refuses a request whose headers break the protocol. The connection closes, since the rest of it cannot be trusted.
+fn malformed(shard: &Shard, message: &'static str) -> Response<Body> {
+    shard.context().metrics.rejected.of(RejectReason::Headers).inc();
+    tracing::debug!(reason = message, "a malformed request was refused");
+    let mut response = plain(StatusCode::BAD_REQUEST, message);
+    response.headers_mut().insert(header::CONNECTION, HeaderValue::from_static("close"));
     response
 }
 
@@ -255,15 +267,15 @@ async fn upgrade(
     mut request: Request<Incoming>,
     session: Option<(Home, Sid)>,
 ) -> Response<Body> {
-    let accept = match request.headers().get(header::SEC_WEBSOCKET_KEY) {
-        Some(key) => derive_accept_key(key.as_bytes()),
-        None => return plain(StatusCode::BAD_REQUEST, "Sec-WebSocket-Key is missing"),
+    let response = match websocket::accept(&request) {
+        Ok(response) => response,
+        Err(Invalid::Malformed(message)) => return malformed(shard, message),
+        Err(Invalid::Version) => {
+            let mut response = plain(StatusCode::UPGRADE_REQUIRED, "only WebSocket version 13 is supported");
+            response.headers_mut().insert(header::SEC_WEBSOCKET_VERSION, HeaderValue::from_static("13"));
+            return response;
+        }
     };
-    if request.headers().get(header::SEC_WEBSOCKET_VERSION).is_none_or(|version| version != "13") {
-        let mut response = plain(StatusCode::UPGRADE_REQUIRED, "only WebSocket version 13 is spoken here");
-        response.headers_mut().insert(header::SEC_WEBSOCKET_VERSION, HeaderValue::from_static("13"));
-        return response;
-    }
     let way = match session {
         Some((Home::Shard(at), sid)) => Way::Here(Whose::Session(at, sid)),
         Some((Home::Elsewhere, sid)) => match edge::upgrade(shard, sid).await {
@@ -285,14 +297,6 @@ async fn upgrade(
             Way::Carried(pipe, sid) => edge::carry(to, sid, pipe, TokioIo::new(upgraded)).await,
         }
     });
-    let mut response = Response::new(Full::default());
-    *response.status_mut() = StatusCode::SWITCHING_PROTOCOLS;
-    let headers = response.headers_mut();
-    headers.insert(header::CONNECTION, HeaderValue::from_static("Upgrade"));
-    headers.insert(header::UPGRADE, HeaderValue::from_static("websocket"));
-    if let Ok(accept) = HeaderValue::from_str(&accept) {
-        headers.insert(header::SEC_WEBSOCKET_ACCEPT, accept);
-    }
     response
 }
 
@@ -336,18 +340,6 @@ fn take_apart(upgraded: hyper::upgrade::Upgraded) -> Option<(Tcp, Bytes)> {
     let parts = upgraded.downcast::<TokioIo<TlsStream<TcpStream>>>().ok()?;
     let (socket, connection) = parts.io.into_inner().into_inner();
     Some((Tcp::tls(socket, connection), parts.read_buf))
-}
-
-/// Whether the request asks for a WebSocket.
-fn is_upgrade(headers: &HeaderMap) -> bool {
-    let has = |name, token: &str| {
-        headers
-            .get_all(name)
-            .iter()
-            .filter_map(|value| value.to_str().ok())
-            .any(|value| value.split(',').any(|part| part.trim().eq_ignore_ascii_case(token)))
-    };
-    has(header::CONNECTION, "upgrade") && has(header::UPGRADE, "websocket")
 }
 
 fn finish(shard: &Rc<Shard>, reply: PollReply) -> Response<Body> {

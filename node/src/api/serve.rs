@@ -5,7 +5,7 @@
 
 use std::{convert::Infallible, net::IpAddr, sync::Arc, time::Duration};
 
-use axum::{Router, body::Body};
+use axum::{Router, body::Body, http::header, response::IntoResponse};
 use http_body_util::BodyExt;
 use hyper::{server::conn::http1, service::service_fn};
 use hyper_util::rt::{TokioIo, TokioTimer};
@@ -19,9 +19,10 @@ use tower_service::Service;
 use super::{
     State,
     places::{Place, Places},
+    refusal::Refusal,
     router,
 };
-use crate::introduction;
+use crate::{http_syntax, introduction};
 
 /// Connections at once. One more takes the place of whoever has been silent longest.
 const CONNECTIONS_MAX: usize = 1_024;
@@ -82,7 +83,10 @@ async fn answer(stream: TcpStream, router: Router, place: &Arc<Place>) {
     let service = service_fn(|request: hyper::Request<hyper::body::Incoming>| {
         let (mut router, talk) = (router.clone(), place.talk());
         async move {
-            let response = Service::call(&mut router, request.map(Body::new)).await?;
+            let response = match http_syntax::check(&request) {
+                Ok(()) => Service::call(&mut router, request.map(Body::new)).await?,
+                Err(message) => ([(header::CONNECTION, "close")], Refusal::bad_request(message)).into_response(),
+            };
             // It is answered when its last byte has been taken.
             let kept = move |frame| {
                 let _ = &talk;

@@ -1,13 +1,16 @@
 //! Which other sites' pages may talk to this node, on every handshake and every poll (`interface.md` 1, `reliability.md` 4.2).
 //!
-//! Invariants: an origin is compared whole (scheme, host, port) or not at all; a page served by this very host is always
+//! Invariants: scheme, host and port of an origin all count; a page served by this very host is always
 //! allowed; the answer names one origin, never `*`, since clients may send credentials.
 
 use http::{HeaderMap, HeaderValue, Response, StatusCode, header};
 use http_body_util::Full;
 
 use super::guest::Visit;
-use crate::{config::Origins, transport::Body};
+use crate::{
+    config::{Origins, canonical_origin},
+    transport::Body,
+};
 
 /// Whether a page of `origin` may reach a session. Whoever names none is no page.
 pub(super) fn may_connect(allowed: &Origins, origin: Option<&HeaderValue>, visit: &Visit) -> bool {
@@ -23,7 +26,16 @@ pub(super) fn may_script(allowed: &Origins, headers: &HeaderMap, visit: &Visit) 
 }
 
 fn may_reach(allowed: &Origins, origin: &str, visit: &Visit) -> bool {
-    allowed.contains(origin) || visit.is_at_home(origin)
+    let is_allowed = |origin: &str| visit.is_at_home(origin) || allowed.contains(origin);
+    is_allowed(origin) || as_page_origin(origin).is_some_and(|origin| is_allowed(&origin))
+}
+
+/// The origin as a page of the same site would send it. Native WebSocket libraries, such as the Swift client's, send the
+/// address that they dial: `ws://` or `wss://`, sometimes with a trailing slash.
+fn as_page_origin(origin: &str) -> Option<String> {
+    let origin = canonical_origin(origin)?;
+    let dialled = origin.strip_prefix("ws").filter(|rest| rest.starts_with("://") || rest.starts_with("s://"));
+    Some(dialled.map_or_else(|| origin.clone(), |rest| format!("http{rest}")))
 }
 
 /// Scheme, host and port of an address.

@@ -235,7 +235,7 @@ fn elsewhere() -> Vec<Row> {
         })
     };
     vec![
-        request("the path without its slash", plain("GET /socket.io?EIO=4&transport=polling"), Want::Status(&[404])),
+        request("a longer path", plain("GET /socket.iox?EIO=4&transport=polling"), Want::Status(&[404])),
         request("an unknown path", plain("GET /nothing/here"), Want::Status(&[404])),
         request("a path out of the bundle", plain("GET /socket.io/../../../etc/passwd"), Want::Status(&[404])),
         request(

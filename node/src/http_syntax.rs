@@ -1,0 +1,89 @@
+//! The rules of RFC 9112 that hyper leaves to the server. The client port and the admin port both apply them.
+//!
+//! Invariant: a request that a proxy and this node could read differently is refused with 400 before it has any effect,
+//! and its connection is closed.
+
+use http::{HeaderMap, HeaderValue, Request, Version, header, uri::Authority};
+
+/// Checks the `Host` and `Transfer-Encoding` headers of a request.
+///
+/// # Errors
+/// The message for the client.
+pub(crate) fn check<B>(request: &Request<B>) -> Result<(), &'static str> {
+    host(request.version(), request.headers())?;
+    transfer_encoding(request.headers())
+}
+
+/// RFC 9112, 3.2. HTTP/1.0, which some health checks use, needs no `Host`.
+fn host(version: Version, headers: &HeaderMap) -> Result<(), &'static str> {
+    let mut hosts = headers.get_all(header::HOST).iter();
+    match (hosts.next(), hosts.next()) {
+        (None, _) if version == Version::HTTP_11 => Err("an HTTP/1.1 request needs a Host header"),
+        (Some(_), Some(_)) => Err("the request has more than one Host header"),
+        (Some(host), None) if !is_host(host) => Err("the Host header is not a host with an optional port"),
+        (None, _) | (Some(_), None) => Ok(()),
+    }
+}
+
+fn is_host(value: &HeaderValue) -> bool {
+    let Ok(authority) = Authority::try_from(value.as_bytes()) else { return value.is_empty() };
+    // A comma means that an intermediary joined two `Host` lines.
+    if authority.as_str().contains(['@', ',']) {
+        return false;
+    }
+    let port = authority.as_str().strip_prefix(authority.host()).unwrap_or_default();
+    port.is_empty() || port.strip_prefix(':').is_some_and(|port| port.bytes().all(|byte| byte.is_ascii_digit()))
+}
+
+/// RFC 9112, 6.1. hyper checks only that the last coding is `chunked`, and removes only that one.
+fn transfer_encoding(headers: &HeaderMap) -> Result<(), &'static str> {
+    let lines = headers.get_all(header::TRANSFER_ENCODING).iter();
+    let codings = lines.flat_map(|line| line.as_bytes().split(|byte| *byte == b','));
+    if codings.filter(|coding| !coding.trim_ascii().is_empty()).count() > 1 {
+        return Err("Transfer-Encoding must be a single \"chunked\"");
+    }
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn passes(version: Version, headers: &[(&str, &str)]) -> bool {
+        let request = Request::builder().version(version);
+        let request = headers.iter().fold(request, |request, (name, value)| request.header(*name, *value));
+        check(&request.body(()).unwrap()).is_ok()
+    }
+
+    #[test]
+    fn a_host_is_a_name_or_an_address_with_an_optional_port() {
+        for host in ["a", "Chat.example.com:8443", "my_upstream", "10.0.0.1:80", "[::1]", "[::1]:3000", "a:", ""] {
+            assert!(passes(Version::HTTP_11, &[("host", host)]), "{host:?}");
+        }
+        for host in ["a b", "a, b", "a,b", "me@a", "a/b", "a?b", "a:port", "a:1:2", "[::1", "[::1]x", "http://a"] {
+            assert!(!passes(Version::HTTP_11, &[("host", host)]), "{host:?}");
+        }
+    }
+
+    #[test]
+    fn only_http_1_0_may_omit_the_host_and_no_version_may_repeat_it() {
+        assert!(passes(Version::HTTP_10, &[]));
+        assert!(!passes(Version::HTTP_11, &[]));
+        for version in [Version::HTTP_10, Version::HTTP_11] {
+            assert!(!passes(version, &[("host", "a"), ("host", "a")]));
+        }
+    }
+
+    #[test]
+    fn chunked_is_the_only_coding_in_one_line_or_several() {
+        let with = |lines: &[&str]| {
+            let codings = lines.iter().map(|line| ("transfer-encoding", *line));
+            passes(Version::HTTP_11, &codings.chain([("host", "a")]).collect::<Vec<_>>())
+        };
+        assert!(with(&["chunked"]) && with(&[", Chunked"]));
+        for lines in [&["chunked, chunked"][..], &["chunked", "chunked"], &["gzip, chunked"], &["identity", "chunked"]]
+        {
+            assert!(!with(lines), "{lines:?}");
+        }
+    }
+}

@@ -1,0 +1,46 @@
+//! Everything on the client port besides Engine.IO: the health check, the client bundle and the demo page.
+//!
+//! Invariants: trailing slashes do not distinguish paths; a request with Engine.IO's parameters always reaches Engine.IO,
+//! so `socketio.path = "/"` can share its path with the health check or the demo page.
+
+use bytes::Bytes;
+use http::{HeaderValue, Method, Request, Response, StatusCode, header};
+use http_body_util::Full;
+
+use super::Query;
+use crate::{context::Context, transport::Body};
+
+/// Whether a request's path is the configured one. Clients and proxies add or remove trailing slashes.
+pub(super) fn is_same_path(requested: &str, configured: &str) -> bool {
+    requested.starts_with('/') && requested.trim_end_matches('/') == configured.trim_end_matches('/')
+}
+
+/// The response if the request is for the health check or a file.
+pub(super) fn respond<B>(context: &Context, request: &Request<B>) -> Option<Response<Body>> {
+    if !matches!(*request.method(), Method::GET | Method::HEAD) {
+        return None;
+    }
+    let (settings, path) = (context.settings(), request.uri().path());
+    let is_engine_io = is_same_path(path, &settings.config.socketio.path)
+        && Query::parse(request.uri().query().unwrap_or_default()) != Query::default();
+    if is_engine_io {
+        return None;
+    }
+    if settings.config.server.health_path.as_deref().is_some_and(|health| is_same_path(path, health)) {
+        return Some(readiness(context));
+    }
+    context.assets.respond(path, request.headers()).map(|asset| asset.map(Full::new))
+}
+
+/// The response of `/readyz` without the reasons for failed checks, which can name files and internal hosts.
+fn readiness(context: &Context) -> Response<Body> {
+    let mut report = context.health.ready();
+    for check in &mut report.checks {
+        check.why = None;
+    }
+    let mut response = Response::new(Full::new(Bytes::from(serde_json::to_vec(&report).unwrap_or_default())));
+    *response.status_mut() = if report.ok { StatusCode::OK } else { StatusCode::SERVICE_UNAVAILABLE };
+    response.headers_mut().insert(header::CONTENT_TYPE, HeaderValue::from_static("application/json"));
+    response.headers_mut().insert(header::CACHE_CONTROL, HeaderValue::from_static("no-store"));
+    response
+}
