@@ -222,7 +222,7 @@ keys! {
 
         backend.url: "Where the application behind the gateway is asked, by POST: \"https://app.example.com/hooks\". It must answer 200 or 204.";
         backend.secret_file: "File with the secret that calls are signed with, at least 32 bytes. A file beside it that ends in `.previous` holds one that\nthey are signed with too, while it is being changed.";
-        backend.ca_file: "PEM file with the authorities whose certificates the application may show. Default: those that the system trusts.";
+        backend.ca_file: "PEM file with the authorities whose certificates the application may show. Default: the system's, or the built-in Mozilla list if it has none.";
         backend.hooks: "What it is asked about: \"connect\", \"join\", \"publish\", \"event\" (all that are not built in), \"refresh\". Where it does not answer,\nnobody may.";
         backend.headers: "Headers of a connection's first request that it is told when a client connects, such as \"cookie\".";
         backend.timeout: "How long an answer may take.";
@@ -258,7 +258,7 @@ keys! {
 
         bridge.redis.url: "Where Redis is, as \"redis://10.0.0.5:6379\", or \"rediss://\" with TLS; a user's name stands in front of an @.\nWithout it there is no bridge: nothing else needs Redis.";
         bridge.redis.password_file: "File with the password.";
-        bridge.redis.ca_file: "PEM file with the authorities that may vouch for a \"rediss\" address. Default: those that the system trusts.";
+        bridge.redis.ca_file: "PEM file with the authorities that may vouch for a \"rediss\" address. Default: the system's, or the built-in Mozilla list if it has none.";
         bridge.redis.prefix: "What the channels of Socket.IO servers and emitters begin with: their option `key`.";
         bridge.redis.mode: "\"in\": what is written there reaches clients here. \"out\": what clients publish here is written there. \"both\": old servers\nwith the Redis adapter and this cluster are one system.";
         bridge.redis.namespaces: "Namespaces that are bridged. Empty: all that exist.";
