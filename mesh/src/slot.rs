@@ -544,7 +544,12 @@ impl Slots {
         let seats = self.seats.get(&slot).map(|seat| seat.term.triple);
         let holders = seats.into_iter().flat_map(|triple| [Some(triple.owner), triple.replica]).flatten();
         let holder = holders.into_iter().find(|life| !self.is_gone(*life));
-        holder.map(|life| life.node).or_else(|| self.dormant.opener(slot)).or_else(|| table.owner(slot))
+        let has_failed = |node: NodeId| {
+            if node == self.config.node { self.stores.has_failed() } else { self.stores.peer_has_failed(node) }
+        };
+        let by_ring =
+            || table.triple(slot).into_iter().flatten().find(|node| !has_failed(*node)).or_else(|| table.owner(slot));
+        holder.map(|life| life.node).or_else(|| self.dormant.opener(slot)).or_else(by_ring)
     }
 
     fn slot(&mut self, number: u16) -> &mut Slot {

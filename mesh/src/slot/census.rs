@@ -6,6 +6,7 @@ use super::{
     Slot, Slots,
     seat::{Role, Seat},
 };
+use crate::wire::triple::{Life, Triple};
 
 /// How many nodes hold every frame before anybody sees it, where the cluster has as many.
 pub const COPIES: u8 = 2;
@@ -32,7 +33,7 @@ pub struct Census {
 pub struct Handover {
     /// Slots in which the cluster still relies on this node's copy.
     pub held: u32,
-    /// Of these, the slots with history of which no other node is known to have a complete copy.
+    /// Of these, the slots with history of which no node that stays is known to have a complete copy.
     pub at_risk: u32,
     /// Rises whenever history is copied, here or on another node.
     pub progress: u64,
@@ -76,11 +77,14 @@ impl Slots {
         let unreplicated = self.count_unreplicated();
         let mut handover = Handover { held: unreplicated, at_risk: unreplicated, progress: self.progress.steps() };
         for (number, seat) in &self.seats {
+            let Triple { owner, replica, .. } = seat.term.triple;
+            // A copy on another draining node may disappear together with this one.
+            let is_leaving = |life: Life| self.leaving.contains_key(&life.node);
             let is_only_copy = match seat.role {
-                Role::Leads(_) => !self.has_replica_in_sync(*number),
+                Role::Leads(_) => !self.has_replica_in_sync(*number) || replica.is_some_and(is_leaving),
                 // A former replica keeps its copy until the new one is in sync.
                 Role::Copies(_) | Role::Watches(Some(_)) => {
-                    self.is_gone(seat.term.triple.owner) || self.pasts.contains_key(number)
+                    self.is_gone(owner) || is_leaving(owner) || self.pasts.contains_key(number)
                 }
                 Role::Watches(None) => continue,
             };

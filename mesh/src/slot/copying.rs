@@ -170,7 +170,7 @@ impl Slots {
         self.disk.prefix(number, seat.term.id.lineage).filter(|_| by_offset).unwrap_or(0)
     }
 
-    /// The source of the pages so far is silent: the backfill starts again with another.
+    /// The source of the pages so far is silent or refuses: the backfill starts again with another.
     pub(super) fn turn_to(&mut self, number: u16, source: Source) {
         let Some(copy) = self.seats.get_mut(&number).and_then(Seat::copy_mut) else { return };
         if copy.source != source && copy.hole != Hole::Closed {
@@ -194,9 +194,12 @@ impl Slots {
             self.handle_page(&request, page, now, now_ms);
         } else if body.is_some_and(|body| body[..] == REFUSED)
             && let Some(copy) = self.seats.get_mut(&number).and_then(Seat::copy_mut)
-            && copy.source == Source::Witness
         {
-            copy.source = Source::Nobody;
+            if copy.source == Source::Witness {
+                copy.source = Source::Nobody;
+            } else if !self.pasts.contains_key(&number) {
+                self.turn_to(number, Source::Witness);
+            }
         }
         self.ask_for_copies();
         true

@@ -25,7 +25,7 @@ pub(crate) const ID_WINDOW: Duration = Duration::from_secs(120);
 /// Ids remembered per slot; beyond it the oldest is forgotten early.
 const IDS_MAX: usize = 16_384;
 /// How long a heal may bring what was sent to two lineages: history is not kept for longer, as a rule.
-const AGAIN_WINDOW: Duration = Duration::from_secs(600);
+pub(crate) const AGAIN_WINDOW: Duration = Duration::from_secs(600);
 /// Such publishes remembered per slot.
 const AGAIN_MAX: usize = 16_384;
 /// Answers kept per origin shard for resends: more than an origin has unanswered at a time (`UNANSWERED_MAX`), so that

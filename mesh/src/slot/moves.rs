@@ -153,7 +153,8 @@ impl Slots {
         Some(Triple { owner, replica: Some(fresh), witness: spare.or(previous) })
     }
 
-    /// The next step towards the owner, replica and witness that the ring names. The replica is in sync, or is leaving.
+    /// The next step towards the owner, replica and witness that the ring names, without nodes whose store has failed. The
+    /// replica is in sync, or is leaving.
     fn towards_ring(
         &self,
         number: u16,
@@ -164,9 +165,9 @@ impl Slots {
     ) -> Option<Change> {
         let ring = self.table.as_ref()?.triple(number);
         let life = |node: NodeId| others.iter().copied().find(|life| life.node == node);
-        let holder = |node: NodeId| life(node).filter(|life| self.can_store(*life));
+        let holders = || ring.into_iter().flatten().filter(|node| !self.stores.peer_has_failed(*node));
         let copied_to = |next: Life| Change::Planned(Triple { owner, replica: Some(next), witness: Some(replica) });
-        match ring[0].filter(|node| *node != owner.node).and_then(holder) {
+        match holders().next().filter(|node| *node != owner.node).and_then(life) {
             Some(first) if first == replica => {
                 let stays = lead.stays_until.is_some_and(|until| now < until);
                 return handed_over(lead, Triple { owner, replica: Some(replica), witness })
@@ -176,10 +177,9 @@ impl Slots {
             Some(first) => return Some(copied_to(first)),
             None => {}
         }
-        let second = ring.into_iter().flatten().find(|node| *node != owner.node);
-        match second.map(holder) {
+        match holders().find(|node| *node != owner.node).map(life) {
             Some(Some(second)) if second != replica => Some(copied_to(second)),
-            // The only other node is leaving.
+            // The only other node with a working store is leaving.
             None if self.leaving.get(&replica.node) == Some(&replica.generation) => {
                 Some(Change::Now(Triple { owner, replica: None, witness: None }))
             }

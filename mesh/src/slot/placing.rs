@@ -144,6 +144,7 @@ impl Slots {
         let Some(seat) = self.seats.get_mut(&number) else { return };
         let Role::Copies(copy) = &mut seat.role else { return };
         let (term, voted, whole) = (seat.term, seat.voted, copy.whole);
+        let from_witness = copy.source == Source::Witness && copy.hole != Hole::Closed;
         if std::mem::take(&mut copy.ack_lost) || self.ticks.wrapping_add(u32::from(number)).is_multiple_of(ACK_TICKS) {
             self.due_acks.insert(number);
         }
@@ -152,7 +153,13 @@ impl Slots {
         }
         let Triple { owner, witness, .. } = term.triple;
         if !self.is_silent(owner, OWNER_SILENT, now) {
-            self.turn_to(number, Source::Owner);
+            // Frames that only this disk has are sent to the owner first, so such a backfill cannot stay with the witness.
+            let witness_serves = from_witness
+                && !self.pasts.contains_key(&number)
+                && witness.is_some_and(|witness| !self.is_silent(witness, OWNER_SILENT, now));
+            if !witness_serves {
+                self.turn_to(number, Source::Owner);
+            }
             self.bound_held(number);
             self.merge_again(number, now, now_ms);
             if voted.is_some() {

@@ -77,6 +77,8 @@ pub(crate) struct Lead {
     pub(crate) busy_looks: u32,
     /// It took the slot over, and does not follow the ring before this time: while views differ, the slot would go back and forth.
     pub(crate) stays_until: Option<Instant>,
+    /// It refused a backfill request of this term's replica because its store had lost frames.
+    pub(crate) refused_replica: bool,
     /// Publishes of this node that came while the slot is being handed over.
     pub(crate) held: Queue,
     /// What was asked before all was shown that may have been shown before.
@@ -137,7 +139,7 @@ pub(crate) enum Durability {
 pub(crate) enum Source {
     /// The owner.
     Owner,
-    /// The owner is silent; the witness was the replica before.
+    /// The owner is silent or cannot read its store; the witness may have been the replica before.
     Witness,
     /// The witness has nothing, either.
     Nobody,
@@ -265,7 +267,18 @@ impl Lead {
     /// The same owner in its next term: nobody has answered to that yet.
     pub(crate) fn renewed(self) -> Lead {
         let (acked, copied, witness_met, deserted) = (None, false, false, false);
-        Lead { acked, copied, witness_met, deserted, unmet_since: None, looked: None, sent: 0, busy_looks: 0, ..self }
+        Lead {
+            acked,
+            copied,
+            witness_met,
+            deserted,
+            unmet_since: None,
+            looked: None,
+            sent: 0,
+            busy_looks: 0,
+            refused_replica: false,
+            ..self
+        }
     }
 }
 

@@ -36,7 +36,7 @@ impl Unfinished {
             Unfinished::Stalled => "the handover made no progress for drain.handover",
             Unfinished::GraceOver => "drain.grace is running out",
             Unfinished::Abandoned => "an immediate stop was requested",
-            Unfinished::HeirsFailed => "the other nodes have failed",
+            Unfinished::HeirsFailed => "the nodes that were to take the slots have failed",
         }
     }
 }
@@ -71,7 +71,7 @@ impl Wait {
                     // The whole cluster is stopping, and every disk keeps what it has.
                     return Ok(false);
                 }
-                // No other copy is running, whatever the replicas last reported.
+                // No other copy stays, whatever the replicas last reported.
                 handover.at_risk = handover.held;
                 Unfinished::HeirsFailed
             } else if handover.held == 0 {
@@ -91,13 +91,13 @@ impl Wait {
         }
     }
 
-    /// Whether there were other members, and all of them went down without draining.
+    /// Whether one of the other members went down without draining.
     fn heirs_have_failed(&self, context: &Context) -> bool {
         let Some(view) = context.mesh.as_ref().map(mesh::Mesh::view) else { return false };
         let has_failed = |node: &NodeId| {
             view.outside.iter().any(|member| member.node == *node && member.state == MemberState::Down && !member.left)
         };
-        !self.heirs.is_empty() && self.heirs.iter().all(has_failed)
+        self.heirs.iter().any(has_failed)
     }
 }
 

@@ -10,7 +10,10 @@ use std::{
 
 use bytes::Bytes;
 
-use super::{super::dedupe::ID_WINDOW, Book, Stamp, Verdict};
+use super::{
+    super::dedupe::{AGAIN_WINDOW, ID_WINDOW},
+    Book, Stamp, Verdict,
+};
 use crate::wire::{
     message::{FLAG_PAST, Frame},
     triple::TermId,
@@ -56,11 +59,12 @@ impl Book {
     /// As `remember`, for a frame found on disk, of which more may be known.
     pub(crate) fn recall(&mut self, frame: &Frame, now: Instant, now_ms: u64) {
         let stamp = Stamp { lineage: frame.lineage, n: frame.n };
-        if self.origins.stamped(frame.origin).is_none() {
+        let age = Duration::from_millis(now_ms.saturating_sub(frame.time_ms));
+        // Remembering every frame on disk would take memory in proportion to the store.
+        if (frame.is_again() || age < AGAIN_WINDOW) && self.origins.stamped(frame.origin).is_none() {
             self.origins.record_again(frame.origin, stamp, now);
         }
-        let recent = Duration::from_millis(now_ms.saturating_sub(frame.time_ms)) < ID_WINDOW;
-        if recent && !frame.id.is_empty() && self.ids.answer(&frame.room, &frame.id, now).is_none() {
+        if age < ID_WINDOW && !frame.id.is_empty() && self.ids.answer(&frame.room, &frame.id, now).is_none() {
             self.ids.record(&frame.room, &frame.id, stamp, now);
         }
     }

@@ -22,8 +22,8 @@ pub(super) const REFUSED: [u8; 1] = [0];
 /// What a scan of the store is for.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Scanner {
-    /// A replica's request, by the driver's id for it.
-    Peer(u64),
+    /// A replica's request for a slot, by the driver's id for it.
+    Peer(u64, u16),
     /// This node sends its frames of the slot to the owner of another lineage.
     Merge(u16),
     /// This node starts a lineage and must recognize the publishes that it already has.
@@ -34,15 +34,19 @@ impl Slots {
     /// Another node requests a page.
     pub(in super::super) fn handle_copy_request(&mut self, request: u64, slot: u16, body: &[u8]) {
         let Some(PageRequest { hole, fence, since }) = PageRequest::decode(body) else { return self.refuse(request) };
-        if matches!(hole, Hole::Rooms(_)) {
-            // The replica is no better off, so this disk is the best copy there is.
+        if hole != Hole::Starts
+            && !self.disk.is_complete(slot)
+            && let Some(lead) = self.seats.get_mut(&slot).and_then(Seat::lead_mut)
+            && std::mem::replace(&mut lead.refused_replica, true)
+        {
+            // After the first refusal the replica turned to the witness, which had no copy. This disk is the best there is.
             self.accept_store_loss(slot);
         }
         let Some(book) = self.source_book(slot, fence) else { return self.refuse(request) };
         let body = match hole {
             Hole::Rooms(after) => RoomsPage::of(book, &after, since).encode(),
             Hole::Starts => RoomsPage::starts_of(book).encode(),
-            Hole::Disk(after) => return self.scan(slot, after, Scanner::Peer(request)),
+            Hole::Disk(after) => return self.scan(slot, after, Scanner::Peer(request, slot)),
             Hole::Replicated | Hole::Compared(_) | Hole::Brought | Hole::Closed => return self.refuse(request),
         };
         self.outputs.push_back(Output::Respond { request, body });
@@ -84,11 +88,12 @@ impl Slots {
     /// The store's reply to `Output::Scan`; `None` = it could not read.
     pub fn handle_scanned(&mut self, scan: u64, scanned: Option<Scanned>, now: Instant, now_ms: u64) {
         match (self.scans.remove(&scan), scanned) {
-            (Some(Scanner::Peer(request)), Some(scanned)) => {
+            // The scan itself may have found that the store lost frames.
+            (Some(Scanner::Peer(request, slot)), Some(scanned)) if self.disk.is_complete(slot) => {
                 self.progress.advance();
                 self.outputs.push_back(Output::Respond { request, body: encode_disk(&scanned) });
             }
-            (Some(Scanner::Peer(request)), None) => self.refuse(request),
+            (Some(Scanner::Peer(request, _)), _) => self.refuse(request),
             (Some(Scanner::Merge(number)), scanned) => self.handle_merge_scanned(number, scanned, now, now_ms),
             (Some(Scanner::Recall(number)), scanned) => self.handle_recalled(number, scanned, now, now_ms),
             (None, _) => {}

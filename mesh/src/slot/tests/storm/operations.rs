@@ -4,7 +4,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::{Key, Ms, Storm, rest::HEALS_WITHIN};
+use super::{Key, Ms, Storm, probe, rest::HEALS_WITHIN};
 
 /// The time that a slow store needs for one frame.
 const FRAME_COST: Ms = 10;
@@ -167,6 +167,36 @@ impl Storm {
         Some(())
     }
 
+    /// A node joins, and the store of an owner loses its content while a slot is being copied from it.
+    pub(super) fn lose_store_while_moving(&mut self) -> Option<()> {
+        self.fill()?;
+        self.plan.ends_with = 4;
+        self.start(3);
+        let copying =
+            |storm: &Storm| storm.nodes[3].slots.as_ref().and_then(probe::copying).filter(|copying| copying.met);
+        self.wait_until("a slot moves", |storm| copying(storm).is_some())?;
+        self.lose_store(copying(self)?.owner)?;
+        self.come_to_rest(COPIES_WITHIN).map(drop)
+    }
+
+    /// One of four stores has failed, and another node drains.
+    pub(super) fn drain_beside_failed_store(&mut self) -> Option<()> {
+        self.fill()?;
+        self.set_storage(0, false);
+        self.pass(3_000).then_some(())?;
+        self.drain(1, Ms::MAX);
+        self.wait_until("the node has exited", |storm| !storm.nodes[1].is_up())?;
+        self.heal();
+        self.come_to_rest(COPIES_WITHIN).map(drop)
+    }
+
+    fn lose_store(&mut self, at: usize) -> Option<()> {
+        self.nodes[at].store.crash(true, self.now);
+        self.nodes[at].slots.as_mut()?.handle_store_loss();
+        self.perform(at);
+        Some(())
+    }
+
     /// One store takes no writes for long, or loses its content while its node runs.
     pub(super) fn break_store(&mut self) -> Option<()> {
         self.fill()?;
@@ -181,9 +211,7 @@ impl Storm {
             }
             self.set_storage(at, true);
         } else {
-            self.nodes[at].store.crash(true, self.now);
-            self.nodes[at].slots.as_mut()?.handle_store_loss();
-            self.perform(at);
+            self.lose_store(at)?;
         }
         self.pass(1_000).then_some(())?;
         self.come_to_rest(COPIES_WITHIN).map(drop)

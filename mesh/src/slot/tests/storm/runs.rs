@@ -89,6 +89,16 @@ const RUNS: &[Run] = &[
     Run { name: "halves", plan: |_| halves(), script: Storm::halve },
     Run { name: "black-out", plan: |_| black_out(), script: Storm::black_out },
     Run { name: "replace-disks", plan: |_| filled(), script: |storm| _ = storm.replace_disks() },
+    Run {
+        name: "lost-store-moving",
+        plan: |_| Plan { nodes: 4, ..filled() },
+        script: |storm| _ = storm.lose_store_while_moving(),
+    },
+    Run {
+        name: "drain-failed-store",
+        plan: |_| Plan { nodes: 4, begins_with: 4, ends_with: 4, ..filled() },
+        script: |storm| _ = storm.drain_beside_failed_store(),
+    },
     Run { name: "catch-up", plan: |_| filled(), script: |storm| _ = storm.catch_up() },
     Run { name: "broken-store", plan: |_| filled(), script: |storm| _ = storm.break_store() },
     Run {
@@ -623,6 +633,13 @@ fn a_node_that_returns_with_its_disk_fetches_only_what_it_missed() {
 fn slots_move_away_from_a_store_that_fails_or_loses_its_content() {
     let sums = check("broken-store", 1..5);
     assert!((1..4).contains(&sums["full disks"]), "{sums:?}");
+}
+
+#[test]
+fn a_broken_store_costs_no_history_and_blocks_no_drain_while_slots_move() {
+    for name in ["lost-store-moving", "drain-failed-store"] {
+        assert!(check(name, 1..3)["safe again"] >= 4, "{name}");
+    }
 }
 
 #[test]
