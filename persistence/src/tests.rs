@@ -90,9 +90,10 @@ impl Volume for Faulty<Arc<dyn Volume>> {
         self.1.bytes_read.fetch_add(ranges.iter().map(|range| range.end - range.start).sum(), SeqCst);
         self.1.enter("read").and_then(|()| self.0.read(file, ranges))
     }
-    fn sync(&self, file: Option<FileId>) -> io::Result<()> {
+    fn sync(&self, _: Option<FileId>) -> io::Result<()> {
         self.1.syncs.fetch_add(1, SeqCst);
-        self.1.enter("sync").and_then(|()| self.0.sync(file))
+        // No test here cuts the power, so the time of a real sync would buy nothing.
+        self.1.enter("sync")
     }
     fn truncate(&self, file: FileId, len: Option<u64>) -> io::Result<()> {
         self.1.enter("truncate").and_then(|()| self.0.truncate(file, len))

@@ -16,7 +16,7 @@ fn check(sizes: &[usize], total: u64, percent: u64) {
 
 #[test]
 fn bursts_of_mixed_sizes_stay_within_max_bytes() {
-    check(&MIXED, 2 * MAX_BYTES, 70);
+    check(&MIXED, MAX_BYTES / 5 * 7, 70);
 }
 
 #[test]

@@ -30,11 +30,8 @@ fn main() {
     if let Some(dir) = argument("--dir") {
         let (sizes, total) = ([usize::try_from(number("--body", 0)).unwrap()], gigabytes.min(2) * GIGABYTE);
         let load = Load { max_bytes: 4096 * MIB, total, sizes: &sizes, rooms: number("--rooms", 1) };
-        return if argument("--step").as_deref() == Some("fill") {
-            fill(&load, dir.as_ref())
-        } else {
-            reopen(&load, dir.as_ref())
-        };
+        let step = if argument("--step").as_deref() == Some("fill") { fill } else { reopen };
+        return step(&load, dir.as_ref());
     }
     let wanted = |part: &str| argument("--only").is_none_or(|only| only == part);
     if wanted("bursts") {

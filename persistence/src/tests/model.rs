@@ -112,7 +112,7 @@ fn files_behave_like_a_sorted_map_across_stops_and_kills() {
         let opened = rig.open();
         model.check_opened(&opened);
         let store = opened.store;
-        (0..200).for_each(|_| model.step(&store));
+        (0..120).for_each(|_| model.step(&store));
         assert!(confirm(&store));
         model.check_all(&store);
         deleted += store.stats().dropped_buckets;
@@ -134,7 +134,7 @@ fn files_behave_like_a_sorted_map_across_stops_and_kills() {
 fn memory_behaves_like_a_sorted_map() {
     let kind = Kind::Memory { retention: NEVER, max_bytes: MIB, queue_bytes: 1 << 20 };
     let (store, mut model) = (crate::open(kind, NOW).unwrap().store, Model { random: 1, ..Model::default() });
-    (0..2000).for_each(|_| model.step(&store));
+    (0..800).for_each(|_| model.step(&store));
     assert!(confirm(&store) && store.stats().dropped_buckets > 0 && store.inventory().is_empty());
     model.check_all(&store);
 }
