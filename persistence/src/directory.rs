@@ -37,15 +37,20 @@ const OPEN_TIMEOUT_MIN: Duration = Duration::from_secs(10);
 /// sled reads a large database when it opens it. It is given time to do that at this rate.
 const OPEN_BYTES_PER_SECOND: u64 = 256 * 1024;
 
+/// So many attempts to reopen, about a minute of them, wait for a file system that was unmounted.
+const REMOUNT_ATTEMPTS: u32 = 14;
+
 /// The data directory, held by a lock for as long as this lives.
 pub(crate) struct Directory {
     config: Config,
     lock: Option<File>,
+    /// The file system on which the store was last attached, and how many more attempts wait for it to return.
+    mount: Option<(u64, u32)>,
 }
 
 impl Directory {
     pub(crate) fn new(config: Config) -> Directory {
-        Directory { config, lock: None }
+        Directory { config, lock: None, mount: None }
     }
 
     fn path(&self, name: &str) -> PathBuf {
@@ -55,6 +60,20 @@ impl Directory {
     fn options(&self) -> Options {
         let timeout = self.config.open_timeout.max(OPEN_TIMEOUT_MIN);
         Options { segment_bytes: DEFAULT_SEGMENT_BYTES, cache_bytes: self.config.cache_bytes, timeout }
+    }
+
+    /// Fails for a while if the directory is on another file system than before and holds no store. That is what an unmounted
+    /// volume looks like, and starting empty there would make the real store useless when it returns.
+    fn wait_for_mount(&mut self) -> Result<(), Fault> {
+        let has_store = self.path(STORE_DIR).exists();
+        if let (Some((device, attempts @ 1..)), Ok(found)) = (&mut self.mount, fs::metadata(&self.config.dir))
+            && found.dev() != *device
+            && !has_store
+        {
+            *attempts -= 1;
+            return Err(Fault::Gone);
+        }
+        Ok(())
     }
 
     /// Creates the directory if necessary and takes the lock, unless it is held already.
@@ -135,7 +154,9 @@ impl Directory {
 
 impl Location for Directory {
     fn attach(&mut self) -> Result<Arc<dyn Volume>, Fault> {
+        self.wait_for_mount()?;
         self.hold()?;
+        self.mount = Some((fs::metadata(&self.config.dir)?.dev(), REMOUNT_ATTEMPTS));
         self.settle_migration()?;
         self.prepare()?;
         Ok(Arc::new(Files::open(&self.config.dir, &self.path(STORE_DIR), self.options())?))
@@ -167,4 +188,21 @@ impl Location for Directory {
 fn is_at(file: &File, path: &Path) -> bool {
     let (Ok(held), Ok(there)) = (file.metadata(), fs::metadata(path)) else { return false };
     (held.dev(), held.ino()) == (there.dev(), there.ino())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_empty_directory_on_another_file_system_is_used_only_after_waiting_for_the_first() {
+        let dir = tempfile::tempdir().unwrap();
+        let other_device = fs::metadata(dir.path()).unwrap().dev() + 1;
+        let mut directory = Directory { mount: Some((other_device, 2)), ..Directory::new(Config::new(dir.path())) };
+        for _ in 0..2 {
+            assert!(matches!(directory.attach(), Err(Fault::Gone)));
+            assert_eq!(fs::read_dir(dir.path()).unwrap().count(), 0);
+        }
+        assert!(directory.attach().is_ok());
+    }
 }

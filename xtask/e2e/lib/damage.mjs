@@ -92,7 +92,7 @@ const WHILE_UP = [
   { name: "the store is moved away", loses: true, hurt: ({ dir }) => (fs.renameSync(files(dir), path(dir, "elsewhere")), () => {}) },
   { name: "the main file is deleted", loses: true, hurt: ({ dir }) => (fs.rmSync(main(dir)), () => {}) },
   { name: "the catalog is deleted", hurt: ({ dir }) => (fs.rmSync(catalog(dir), { recursive: true }), () => {}) },
-  { name: "the main file is filled with garbage", later: true, hurt: ({ dir }) => (write(main(dir), 0, garbage(at(main(dir), 1))), () => {}) },
+  { name: "the main file is filled with garbage", loses: true, later: true, hurt: ({ dir }) => (write(main(dir), 0, garbage(at(main(dir), 1))), () => {}) },
   {
     name: "a limit on the size of files is reached",
     refuses: true,
