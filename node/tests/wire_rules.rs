@@ -252,13 +252,15 @@ fn a_server_that_closes_gives_the_open_poll_what_is_queued_and_then_the_close() 
     let mut open = open_poll(node.clients, &query);
     send(node.clients, &query, "40\x1e49");
     let last = open.answer().expect("an answer").body;
-    assert!(last.starts_with("40{") && last.ends_with("\x1e1"), "{last}");
+    assert!(last.starts_with("40{") && !last.contains('\x1e'), "{last}");
+    assert_eq!(poll(node.clients, &query).body, "1");
     assert!(is_unknown(&poll(node.clients, &query)));
     let query = polling(node.clients);
     send(node.clients, &query, "40\x1e49");
     std::thread::sleep(Duration::from_millis(300));
     let last = poll(node.clients, &query).body;
-    assert!(last.starts_with("40{") && last.ends_with("\x1e1"), "without an open poll it waits for one: {last}");
+    assert!(last.starts_with("40{") && !last.contains('\x1e'), "without an open poll it waits for one: {last}");
+    assert_eq!(poll(node.clients, &query).body, "1");
     assert!(is_unknown(&poll(node.clients, &query)));
     node.stop().unwrap();
 }

@@ -9,6 +9,7 @@
 
 mod handshake;
 mod heartbeat;
+mod output;
 mod polling;
 mod reason;
 mod refusal;
@@ -21,6 +22,7 @@ use bytestring::ByteString;
 
 pub use self::{
     handshake::{SessionConfig, Transport},
+    output::Output,
     reason::CloseReason,
     refusal::Refusal,
     upgrade::UpgradeRefused,
@@ -36,23 +38,6 @@ use crate::sid::Sid;
 /// What waits for a poll at most, before the message that crosses it. The driver's own limit is lower and should act
 /// first; a session that gets here all the same is closed as a slow consumer.
 const BUFFERED_BYTES_MAX: usize = 4 << 20;
-
-/// What the driver has to do.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Output {
-    /// Give this to the Socket.IO layer, in order.
-    Message(Message),
-    /// Answer the open poll: 200, `text/plain; charset=UTF-8`.
-    PollAnswer(ByteString),
-    /// Write this packet to the session's WebSocket, be it a candidate or the transport.
-    WebSocket(Packet),
-    /// The WebSocket is the transport now; what was buffered follows as `WebSocket` outputs.
-    Upgraded,
-    /// Close the session's WebSocket with this code, or without one, and tell the session nothing more of it.
-    CloseWebSocket(Option<u16>),
-    /// The session is over; forget it.
-    Closed(CloseReason),
-}
 
 enum Phase {
     Open,
@@ -174,8 +159,10 @@ impl Session {
     pub fn handle_websocket_packet(&mut self, message: Message, now: Instant) {
         match (&self.phase, self.transport) {
             (Phase::Open, Transport::WebSocket) => {}
-            (Phase::Open, Transport::Polling) => return self.handle_candidate_packet(&message, now),
-            (Phase::Closing(..) | Phase::Closed, Transport::WebSocket | Transport::Polling) => return,
+            (Phase::Open | Phase::Closing(..), Transport::Polling) => {
+                return self.handle_candidate_packet(&message, now);
+            }
+            (Phase::Closing(..), Transport::WebSocket) | (Phase::Closed, _) => return,
         }
         let Ok(packet) = self.revision.decode_frame(message) else { return self.finish(CloseReason::ParseError) };
         // An error closed the session, which is all there is to do without a request to answer.
@@ -240,12 +227,16 @@ impl Session {
 
     /// Closes from the server's side. A polling client may fetch what was sent before, and a close packet, by a poll
     /// that is open or comes within `polling_close_wait`, unless the reason is that it does not fetch. Messages that came
-    /// from the client and were not taken yet are dropped: whoever is being closed is not listened to any more.
+    /// from the client and were not taken yet are dropped.
+    ///
+    /// A client whose probe was answered has stopped polling, so it may finish the upgrade and receive the rest there.
     pub fn close(&mut self, reason: CloseReason, now: Instant) {
         self.outputs.retain(|output| !matches!(output, Output::Message(_)));
         match (&self.phase, self.transport) {
             (Phase::Open, Transport::Polling) if reason.lets_client_poll() => {
-                self.drop_candidate();
+                if !self.candidate.as_ref().is_some_and(Candidate::is_probed) {
+                    self.drop_candidate();
+                }
                 self.emit(Packet::Close);
                 self.phase = Phase::Closing(reason, now + self.config.polling_close_wait);
             }
@@ -272,7 +263,7 @@ impl Session {
             if let Phase::Closing(reason, _) = self.phase
                 && self.polling.is_empty()
             {
-                self.end(reason);
+                self.finish(reason);
             }
             return Some(Output::PollAnswer(body));
         }
@@ -330,7 +321,11 @@ impl Session {
         self.transport = Transport::WebSocket;
         self.release_poll(&Packet::Noop);
         self.outputs.push_back(Output::Upgraded);
-        self.outputs.extend(self.polling.take_buffer().into_iter().map(Output::WebSocket));
+        let buffered = self.polling.take_buffer().into_iter().filter(|packet| *packet != Packet::Close);
+        self.outputs.extend(buffered.map(Output::WebSocket));
+        if let Phase::Closing(reason, _) = self.phase {
+            self.finish(reason);
+        }
     }
 
     fn drop_candidate(&mut self) {

@@ -70,7 +70,10 @@ impl Polling {
             return None;
         }
         self.get_open = false;
-        let count = self.buffer.len().min(PACKETS_PER_ANSWER);
+        // The close packet gets a response of its own. The JavaScript client handles it at once but dispatches events a
+        // tick later: it would buffer them without advancing its offset, and receive them again on recovery.
+        let before_close = self.buffer.iter().take(PACKETS_PER_ANSWER).take_while(|packet| **packet != Packet::Close);
+        let count = before_close.count().max(1);
         let body = revision.encode_body(self.buffer.iter().take(count));
         self.bytes -= self.buffer.drain(..count).map(|packet| packet.encoded_len()).sum::<usize>();
         Some(body)

@@ -54,6 +54,11 @@ impl Candidate {
         due
     }
 
+    /// Whether the probe was answered, which makes the client pause polling.
+    pub(super) fn is_probed(&self) -> bool {
+        self.release_at.is_some()
+    }
+
     pub(super) fn is_late(&self, now: Instant) -> bool {
         self.deadline <= now
     }

@@ -106,6 +106,7 @@ impl World {
                     assert!(self.open_polls > 0, "an answer to nobody");
                     self.open_polls -= 1;
                     assert!(!body.is_empty());
+                    assert!(!body.ends_with("\x1e1"), "the close packet shares a response");
                     body.split('\x1e').for_each(|packet| self.see(packet));
                 }
                 Output::WebSocket(packet) => {

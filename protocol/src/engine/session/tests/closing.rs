@@ -66,12 +66,14 @@ fn whoever_is_being_closed_is_not_listened_to_any_more() {
 }
 
 #[test]
-fn the_server_closes_an_open_poll_with_what_is_queued_and_a_close_packet() {
+fn the_close_packet_never_shares_a_response_with_messages() {
     let mut rig = Rig::polling();
     rig.get();
     rig.session.send(text("a"));
     rig.session.close(CloseReason::ServerClose, rig.now);
-    assert_eq!(rig.outputs(), [body("4a\x1e1"), Output::Closed(CloseReason::ServerClose)]);
+    assert_eq!(rig.outputs(), [body("4a")]);
+    rig.get();
+    assert_eq!(rig.outputs(), [body("1"), Output::Closed(CloseReason::ServerClose)]);
     rig.assert_gone();
 }
 
@@ -84,7 +86,9 @@ fn without_an_open_poll_the_close_waits_for_one() {
     rig.pass(29_999);
     assert!(!rig.session.is_closed());
     rig.get();
-    assert_eq!(rig.outputs(), [body("4a\x1e1"), Output::Closed(CloseReason::ServerClose)]);
+    assert_eq!(rig.outputs(), [body("4a")]);
+    rig.get();
+    assert_eq!(rig.outputs(), [body("1"), Output::Closed(CloseReason::ServerClose)]);
     rig.assert_gone();
 }
 
@@ -105,7 +109,9 @@ fn a_long_queue_leaves_by_several_polls_before_the_close() {
     rig.get();
     assert_eq!(rig.outputs().len(), 1);
     rig.get();
-    assert_eq!(rig.outputs(), [body("416\x1e417\x1e418\x1e419\x1e1"), Output::Closed(CloseReason::ServerClose)]);
+    assert_eq!(rig.outputs(), [body("416\x1e417\x1e418\x1e419")]);
+    rig.get();
+    assert_eq!(rig.outputs(), [body("1"), Output::Closed(CloseReason::ServerClose)]);
 }
 
 #[test]
@@ -161,7 +167,10 @@ fn a_slow_consumer_is_not_waited_for() {
 #[test]
 fn every_end_closes_a_probing_websocket_too() {
     let ends: [fn(&mut Rig); 4] = [
-        |rig| rig.session.close(CloseReason::ServerClose, rig.now),
+        |rig| {
+            rig.session.close(CloseReason::ServerClose, rig.now);
+            rig.get();
+        },
         |rig| assert_eq!(rig.post("1"), Ok(())),
         |rig| assert!(rig.post("!").is_err()),
         |rig| rig.pass(500),
@@ -173,6 +182,18 @@ fn every_end_closes_a_probing_websocket_too() {
         let closes = outputs.iter().filter(|output| matches!(output, Output::CloseWebSocket(_)));
         assert_eq!(closes.count(), 1, "end {n}: {outputs:?}");
     }
+}
+
+#[test]
+fn a_client_that_paused_polling_for_an_upgrade_is_closed_on_its_websocket() {
+    let mut rig = Rig::probing();
+    rig.session.send(text("a"));
+    rig.session.close(CloseReason::Draining, rig.now);
+    assert_eq!(rig.outputs(), []);
+    rig.ws("5");
+    let ends = [Output::CloseWebSocket(Some(1001)), Output::Closed(CloseReason::Draining)];
+    assert_eq!(rig.outputs(), [[Output::Upgraded, sent("a")].as_slice(), &ends].concat());
+    rig.assert_gone();
 }
 
 #[test]
