@@ -68,3 +68,16 @@ fn a_body_that_does_not_come_is_given_up_and_its_session_goes_on() {
     assert!(exchange(node.clients, &get(&query)).unwrap().body.starts_with("40{"));
     node.stop().unwrap();
 }
+
+#[test]
+fn a_polling_session_that_misses_a_deadline_between_two_polls_is_closed_once() {
+    let node = Node::start_with(&[("STARLING_LIMITS__ASSEMBLY_TIMEOUT", "200ms"), ("STARLING_SERVER__SHARDS", "1")]);
+    let query = polling(node.clients);
+    let body = b"40\x1e451-[\"x\",{\"_placeholder\":true,\"num\":0}]";
+    assert_eq!(exchange(node.clients, &post(&query, body)).unwrap().body, "ok");
+    support::until("the deadline", || support::rejected(&node, "assembly") > 0.0);
+    assert_eq!(support::rejected(&node, "assembly"), 1.0);
+    assert!(exchange(node.clients, &get(&query)).unwrap().body.starts_with("40{"));
+    assert_eq!(exchange(node.clients, &get(&query)).unwrap().body, "1");
+    node.stop().unwrap();
+}

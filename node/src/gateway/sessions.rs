@@ -277,6 +277,9 @@ impl Gateway {
     /// Ends a session from this side.
     pub(super) fn close(&mut self, key: ConnKey, reason: CloseReason, now: Instant) {
         if let Some(connection) = self.connections.get_mut(key) {
+            // A polling session stays until its last poll. A deadline that has passed would fire again and again meanwhile.
+            connection.known_until = None;
+            connection.conduct.set_incomplete(false, &self.settings.conduct, now);
             connection.session.close(reason, now);
             self.drive(key, now);
         }
