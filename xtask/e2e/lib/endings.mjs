@@ -76,6 +76,18 @@ export function testEndings(title, runtime) {
       }
     }
 
+    // First, because it counts on the node having no sessions but those of its own clients.
+    test("a rebalance", () =>
+      survives(
+        async ({ home }) => {
+          const { nodes } = await (await home.ask("/api/rebalance", JSON.stringify({ over_ms: 500 }))).json();
+          assert.ok(nodes[0].limit > 0, JSON.stringify(nodes));
+          await until(async () => !(await (await home.ask("/api/rebalance")).json()).moving, WAIT_MS, () => "the rebalance to end");
+          return home.metric("starling_rebalance_told_total");
+        },
+        ["polling", "websocket", "polling", "websocket", "polling", "polling"],
+      ));
+
     test("a takeover of the session", () =>
       survives(async ({ home, members }) => {
         const claim = async ({ pid, offset }) => (await connect(home.url, { transports: ["websocket"], auth: { recovery: true, pid, offset } })).io.engine.close();
@@ -86,23 +98,12 @@ export function testEndings(title, runtime) {
       survives(
         async ({ home, link, send }) => {
           link.stalled = true;
-          await Promise.all(range(0, 30).map(() => send("x".repeat(30_000))));
+          for (let n = 0; n < 30; n += 1) await send("x".repeat(30_000));
           const closed = async () => (await home.metric("starling_slow_consumers_closed_total")) === 2;
           await until(closed, WAIT_MS, () => "both slow consumers to be closed");
           link.stalled = false;
         },
         ["websocket", "websocket"],
-      ));
-
-    test("a rebalance", () =>
-      survives(
-        async ({ home }) => {
-          const { nodes } = await (await home.ask("/api/rebalance", JSON.stringify({ over_ms: 500 }))).json();
-          assert.ok(nodes[0].limit > 0, JSON.stringify(nodes));
-          await until(async () => !(await (await home.ask("/api/rebalance")).json()).moving, WAIT_MS, () => "the rebalance to end");
-          return home.metric("starling_rebalance_told_total");
-        },
-        ["polling", "websocket", "polling", "websocket", "polling", "polling"],
       ));
 
     test("a drain", () =>
