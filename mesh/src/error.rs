@@ -87,7 +87,7 @@ pub enum SendError {
     /// The lane holds [`crate::LANE_SOFT_BYTES`] or more. Slow down, try later.
     #[error("the lane to that node is full")]
     Full,
-    /// The frame is larger than [`crate::MAX_FRAME`]. It will never fit.
+    /// The frame is larger than [`crate::MAX_MESSAGE`]. It will never fit.
     #[error("the frame is larger than a lane takes")]
     TooLarge,
 }

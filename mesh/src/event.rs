@@ -79,7 +79,7 @@ pub struct Responder {
 }
 
 impl Responder {
-    /// Sends the answer, at most [`crate::MAX_ANSWER`] bytes (a larger one refuses). If the asker is gone nothing happens.
+    /// Sends the answer, at most [`crate::MAX_MESSAGE`] bytes (a larger one refuses). If the asker is gone nothing happens.
     pub fn answer(self, body: Bytes) {
         // The asker may have given up; that is its right and no error of ours.
         let _ = self.answer.send(body);

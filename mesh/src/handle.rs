@@ -54,7 +54,7 @@ pub enum LinkState {
 /// One lane of a link, our half of it. Counters start at zero with every new link.
 #[derive(Clone, Copy, Default, PartialEq, Eq, Debug)]
 pub struct LaneInfo {
-    /// Bytes waiting, at most [`crate::LANE_HARD_BYTES`].
+    /// Bytes waiting, at most [`crate::LANE_HARD_BYTES`] apart from frames beyond [`crate::MAX_FRAME`].
     pub queued_bytes: usize,
     /// Frames refused because it was full.
     pub refused: u64,
@@ -254,6 +254,12 @@ impl Mesh {
     /// Bytes that wait in a lane to a node; 0 where there is no link.
     pub fn queued_bytes(&self, to: NodeId, lane: u8) -> usize {
         self.shared.links.load().get(&to).and_then(|link| link.lane(lane)).map_or(0, Lane::queued_bytes)
+    }
+
+    /// Bytes received in a lane from a node since its link came up; 0 without a link. The count also grows while a large frame
+    /// is incomplete, which shows that the node is alive although the frames behind that one are delayed.
+    pub fn received_bytes(&self, from: NodeId, lane: u8) -> u64 {
+        self.shared.links.load().get(&from).and_then(|link| link.lane(lane)).map_or(0, |lane| lane.received.read().1)
     }
 
     /// Asks a node and waits for its answer. Dropping the future withdraws the question, which the peer may have seen.

@@ -5,10 +5,15 @@
 //! it, so it never holds more than [`LANE_HARD_BYTES`]; the sender slows down or drops, nothing is dropped here. What may be
 //! lost is refused at a quarter of that ([`LANE_SPARE_BYTES`]), so that it never keeps out what may not.
 //!
+//! A frame beyond [`MAX_FRAME`] travels in fragments and has a bound of its own, so it delays the frames behind it but never
+//! causes the lane to refuse them.
+//!
 //! Credits (`mesh.md` 3 j) are QUIC's own stream windows: a reader asks `ready` before it takes bytes off the stream, and only
 //! bytes taken widen the window again, so the credit of a lane is what its handler took, not what the kernel received. A lane
 //! whose handler is not ready therefore costs the receiver one stream window and stops at the sender, alone: the numbers, and
 //! why no lane waits for another, stand in `endpoint`.
+
+mod fragments;
 
 use std::{
     collections::VecDeque,
@@ -23,18 +28,23 @@ use bytes::{BufMut, Bytes, BytesMut};
 use quinn::{RecvStream, SendStream};
 use tokio::sync::Notify;
 
+use self::fragments::Assembly;
 use crate::{
     SendError,
     wire::header::{Decoder, FrameError, HEADER, Kind, frame, put_header},
 };
 
-/// Largest frame a lane takes.
+/// Largest frame that travels in one piece, and the largest that nodes of earlier versions receive.
 pub const MAX_FRAME: usize = 2 << 20;
+/// Largest frame a lane takes, and the largest answer to a request.
+pub const MAX_MESSAGE: usize = 1 << 30;
+/// A lane holding this many bytes in fragments refuses further frames beyond [`MAX_FRAME`].
+const FRAGMENTED_SOFT_BYTES: usize = 128 << 20;
 /// A lane holding this many bytes refuses more.
 pub const LANE_SOFT_BYTES: usize = 2 << 20;
 /// And from here on it has no room to spare for what may be lost.
 pub const LANE_SPARE_BYTES: usize = LANE_SOFT_BYTES / 4;
-/// No lane ever holds more: the soft bound and one frame.
+/// No lane ever holds more in frames of up to [`MAX_FRAME`]: the soft bound and one frame.
 pub const LANE_HARD_BYTES: usize = LANE_SOFT_BYTES + MAX_FRAME;
 /// Bytes joined into one write; cost follows packets, not frames (`mesh.md` 1.3).
 const BATCH: usize = 32 << 10;
@@ -75,9 +85,19 @@ impl Traffic {
 
 #[derive(Debug, Default)]
 struct Queue {
-    frames: VecDeque<Bytes>,
-    /// Of the queued frames and of the batch being written.
+    pieces: VecDeque<Piece>,
+    /// Of the queued whole frames, including the batch being written.
     bytes: usize,
+    /// The same of fragments.
+    fragment_bytes: usize,
+}
+
+/// A whole frame, or a fragment of one.
+#[derive(Debug)]
+struct Piece {
+    bytes: Bytes,
+    /// For a fragment: the bytes of its frame that follow it.
+    follows: Option<u32>,
 }
 
 /// What one write carries.
@@ -86,31 +106,40 @@ struct Batch {
     chunks: Vec<Bytes>,
     frames: usize,
     bytes: usize,
+    fragment_bytes: usize,
 }
 
 impl Lane {
     /// Queues a frame, or says why not.
     pub(crate) fn push(&self, frame: Bytes) -> Result<(), SendError> {
-        self.push_below(LANE_SOFT_BYTES, frame)
+        self.push_below(LANE_SOFT_BYTES, FRAGMENTED_SOFT_BYTES, frame)
     }
 
     /// As `push`, if the lane has room to spare.
     pub(crate) fn push_spare(&self, frame: Bytes) -> Result<(), SendError> {
-        self.push_below(LANE_SPARE_BYTES, frame)
+        self.push_below(LANE_SPARE_BYTES, FRAGMENTED_SOFT_BYTES / 4, frame)
     }
 
-    fn push_below(&self, most: usize, frame: Bytes) -> Result<(), SendError> {
-        if frame.len() > MAX_FRAME {
+    fn push_below(&self, most: usize, most_fragmented: usize, frame: Bytes) -> Result<(), SendError> {
+        if frame.len() > MAX_MESSAGE {
             return Err(SendError::TooLarge);
         }
         let mut queue = self.lock();
-        if queue.bytes >= most {
+        let is_fragmented = frame.len() > MAX_FRAME;
+        if queue.bytes >= most || (is_fragmented && queue.fragment_bytes >= most_fragmented) {
             self.refused.fetch_add(1, Relaxed);
             return Err(SendError::Full);
         }
-        queue.bytes += frame.len();
-        queue.frames.push_back(frame);
-        let first = queue.frames.len() == 1;
+        let first = queue.pieces.is_empty();
+        if is_fragmented {
+            queue.fragment_bytes += frame.len();
+            queue
+                .pieces
+                .extend(fragments::split(frame).map(|(bytes, follows)| Piece { bytes, follows: Some(follows) }));
+        } else {
+            queue.bytes += frame.len();
+            queue.pieces.push_back(Piece { bytes: frame, follows: None });
+        }
         drop(queue);
         if first {
             self.wake.notify_one();
@@ -119,7 +148,8 @@ impl Lane {
     }
 
     pub(crate) fn queued_bytes(&self) -> usize {
-        self.lock().bytes
+        let queue = self.lock();
+        queue.bytes + queue.fragment_bytes
     }
 
     /// Frames it did not take for being full.
@@ -129,22 +159,25 @@ impl Lane {
 
     /// Takes frames worth one write, joined under their headers; `None` when there are none.
     fn take(&self) -> Option<Batch> {
-        let mut frames = Vec::new();
+        let mut pieces = Vec::new();
         let mut bytes = 0;
         let mut queue = self.lock();
         while bytes < BATCH
-            && let Some(frame) = queue.frames.pop_front()
+            && let Some(piece) = queue.pieces.pop_front()
         {
-            bytes += frame.len();
-            frames.push(frame);
+            bytes += piece.bytes.len();
+            pieces.push(piece);
         }
         drop(queue);
-        if frames.is_empty() { None } else { Some(join(&frames, bytes)) }
+        if pieces.is_empty() { None } else { Some(join(pieces)) }
     }
 
     fn written(&self, batch: &Batch) {
-        self.lock().bytes -= batch.bytes;
-        self.sent.add(batch.frames, batch.bytes);
+        let mut queue = self.lock();
+        queue.bytes -= batch.bytes;
+        queue.fragment_bytes -= batch.fragment_bytes;
+        drop(queue);
+        self.sent.add(batch.frames, batch.bytes + batch.fragment_bytes);
     }
 
     fn lock(&self) -> MutexGuard<'_, Queue> {
@@ -153,23 +186,30 @@ impl Lane {
     }
 }
 
-fn join(frames: &[Bytes], bytes: usize) -> Batch {
-    let copied = frames.iter().map(|frame| HEADER + if frame.len() < LARGE { frame.len() } else { 0 }).sum();
-    let mut joined = BytesMut::with_capacity(copied);
-    let mut chunks = Vec::new();
-    for frame in frames {
-        put_header(&mut joined, Kind::Application, frame.len());
-        if frame.len() < LARGE {
-            joined.put_slice(frame);
+fn join(pieces: Vec<Piece>) -> Batch {
+    let copied = pieces.iter().map(|Piece { bytes, .. }| HEADER + if bytes.len() < LARGE { bytes.len() } else { 0 });
+    let mut joined = BytesMut::with_capacity(copied.sum());
+    let mut batch = Batch::default();
+    for Piece { bytes, follows } in pieces {
+        if let Some(follows) = follows {
+            put_header(&mut joined, Kind::Fragment, size_of::<u32>() + bytes.len());
+            joined.put_u32(follows);
+            batch.fragment_bytes += bytes.len();
         } else {
-            chunks.push(joined.split().freeze());
-            chunks.push(frame.clone());
+            put_header(&mut joined, Kind::Application, bytes.len());
+            batch.bytes += bytes.len();
+        }
+        batch.frames += usize::from(follows.is_none_or(|follows| follows == 0));
+        if bytes.len() < LARGE {
+            joined.put_slice(&bytes);
+        } else {
+            batch.chunks.extend([joined.split().freeze(), bytes]);
         }
     }
     if !joined.is_empty() {
-        chunks.push(joined.freeze());
+        batch.chunks.push(joined.freeze());
     }
-    Batch { chunks, frames: frames.len(), bytes }
+    batch
 }
 
 /// Writes lane `number` to its stream until the link breaks.
@@ -208,12 +248,21 @@ pub(crate) async fn read<F: Future<Output = ()>>(
     mut deliver: impl FnMut(Bytes) -> bool,
     skipped: impl Fn(u64),
 ) -> Result<(), ReadError> {
+    let mut assembly = Assembly::default();
     loop {
         while let Some((kind, body)) = decoder.poll_frame()? {
             match kind {
                 Kind::Application => {
                     lane.received.add(1, body.len());
                     if !deliver(body) {
+                        return Ok(());
+                    }
+                }
+                Kind::Fragment => {
+                    let bytes = body.len().saturating_sub(size_of::<u32>());
+                    let frame = assembly.add(body)?;
+                    lane.received.add(usize::from(frame.is_some()), bytes);
+                    if frame.is_some_and(|frame| !deliver(frame)) {
                         return Ok(());
                     }
                 }
@@ -298,10 +347,24 @@ mod tests {
     }
 
     #[test]
+    fn fragmented_frames_have_their_own_bound() {
+        let lane = Lane::default();
+        let huge = Bytes::from(vec![0; FRAGMENTED_SOFT_BYTES]);
+        lane.push(huge.clone()).unwrap();
+        assert_eq!(lane.push(huge.clone()), Err(SendError::Full));
+        lane.push(Bytes::from_static(b"x")).unwrap();
+        assert_eq!(lane.queued_bytes(), huge.len() + 1);
+        while let Some(batch) = lane.take() {
+            lane.written(&batch);
+        }
+        assert_eq!((lane.queued_bytes(), lane.sent.read()), (0, (2, huge.len() as u64 + 1)));
+    }
+
+    #[test]
     fn a_lane_refuses_beyond_its_bound_and_takes_again_after_a_write() {
         let lane = Lane::default();
         let frame = Bytes::from(vec![0; MAX_FRAME - 1]);
-        assert_eq!(lane.push(Bytes::from(vec![0; MAX_FRAME + 1])), Err(SendError::TooLarge));
+        assert_eq!(lane.push(Bytes::from(vec![0; MAX_MESSAGE + 1])), Err(SendError::TooLarge));
         lane.push(frame.clone()).unwrap();
         lane.push(frame.clone()).unwrap();
         assert_eq!(lane.push(Bytes::from_static(b"x")), Err(SendError::Full));

@@ -1,10 +1,17 @@
 //! Questions and answers between nodes: one bidirectional stream each.
 //!
-//! Invariants: bodies are bounded by [`MAX_REQUEST`] and [`MAX_ANSWER`]; questions waiting for a peer cost at most
+//! Invariants: bodies are bounded by [`MAX_REQUEST`] and [`MAX_MESSAGE`]; questions waiting for a peer cost at most
 //! [`BUDGET`] together, more are refused; every question ends with an answer, a refusal or an error within its timeout,
-//! which runs from the moment it was asked.
+//! which runs from the moment it was asked and starts again while a large answer keeps arriving.
 
-use std::{sync::Arc, time::Duration};
+use std::{
+    pin::pin,
+    sync::{
+        Arc,
+        atomic::{AtomicUsize, Ordering::Relaxed},
+    },
+    time::Duration,
+};
 
 use bytes::{Bytes, BytesMut};
 use quinn::{Connection, RecvStream, SendStream, VarInt};
@@ -14,12 +21,12 @@ use tokio::{
 };
 
 use crate::{
-    RequestError,
+    MAX_MESSAGE, RequestError,
     endpoint::priority,
     pipe,
     wire::{
         control::MAX_ROSTER,
-        header::{Decoder, FrameError, HEADER, Kind, frame},
+        header::{Decoder, HEADER, Kind, frame, put_header},
     },
 };
 
@@ -27,8 +34,10 @@ use crate::{
 pub const MAX_REQUEST: usize = 1 << 20;
 /// Largest first frame of a stream with two directions.
 pub(crate) const MAX_FIRST: usize = if MAX_REQUEST > MAX_ROSTER { MAX_REQUEST } else { MAX_ROSTER };
-/// Largest answer.
+/// Largest answer that nodes of earlier versions accept. This one accepts [`MAX_MESSAGE`].
 pub const MAX_ANSWER: usize = 8 << 20;
+/// A large answer is making progress as long as this much of it moves within each timeout.
+const PROGRESS_BYTES: usize = 1 << 20;
 /// Bytes that questions waiting for one peer may hold, their bookkeeping included.
 const BUDGET: u32 = 4 << 20;
 /// What a question costs beside its body.
@@ -84,17 +93,28 @@ impl Asks {
 /// Asks and waits for the answer; gives up early when the asker did.
 pub(crate) async fn ask(connection: Connection, ask: Ask) {
     let Ask { body, timeout, mut answer, _share } = ask;
+    let received = AtomicUsize::new(0);
     let exchange = async {
-        match exchange(&connection, Kind::Request, &body, MAX_ANSWER).await {
+        match exchange(&connection, Kind::Request, &body, MAX_MESSAGE, &received).await {
             Ok((Kind::Answer, body)) => Ok(body),
             Ok(_) => Err(RequestError::Refused),
             Err(Exchange::Lost) => Err(RequestError::LinkLost),
             Err(Exchange::TooLarge) => Err(RequestError::Refused),
         }
     };
+    let in_time = async {
+        let mut exchange = pin!(exchange);
+        loop {
+            match tokio::time::timeout(timeout, &mut exchange).await {
+                Ok(result) => return result,
+                Err(_) if received.swap(0, Relaxed) >= PROGRESS_BYTES => {}
+                Err(_) => return Err(RequestError::Timeout),
+            }
+        }
+    };
     // Cancel safe: dropping the exchange drops its streams, which resets them.
     let result = tokio::select! {
-        result = tokio::time::timeout(timeout, exchange) => result.unwrap_or(Err(RequestError::Timeout)),
+        result = in_time => result,
         () = answer.closed() => return,
     };
     // The asker may have given up in this very moment.
@@ -103,7 +123,8 @@ pub(crate) async fn ask(connection: Connection, ask: Ask) {
 
 /// Sends our roster and returns the peer's; `None` when the link broke or the peer refused.
 pub(crate) async fn push_pull(connection: Connection, roster: Bytes, limit: Duration) -> Option<Bytes> {
-    let exchange = exchange(&connection, Kind::PushPull, &roster, MAX_ROSTER);
+    let received = AtomicUsize::new(0);
+    let exchange = exchange(&connection, Kind::PushPull, &roster, MAX_ROSTER, &received);
     match timeout(limit, exchange).await {
         Ok(Ok((Kind::Answer, body))) => Some(body),
         Ok(_) | Err(_) => None,
@@ -115,12 +136,19 @@ enum Exchange {
     TooLarge,
 }
 
-async fn exchange(connection: &Connection, kind: Kind, body: &Bytes, limit: usize) -> Result<(Kind, Bytes), Exchange> {
+/// Sends a request and reads its answer, adding the bytes to `received` as they arrive.
+async fn exchange(
+    connection: &Connection,
+    kind: Kind,
+    body: &Bytes,
+    limit: usize,
+    received: &AtomicUsize,
+) -> Result<(Kind, Bytes), Exchange> {
     let (mut send, recv) = connection.open_bi().await.map_err(|_| Exchange::Lost)?;
     rank(&send, kind, body.len());
     send.write_chunk(frame(kind, body)).await.map_err(|_| Exchange::Lost)?;
     send.finish().map_err(|_| Exchange::Lost)?;
-    read_message(recv, limit).await
+    read_message(recv, limit, received).await
 }
 
 /// What a peer begins a stream with: a question, which is all there is, or the head of a pipe. `decoder` is a new one for
@@ -141,15 +169,21 @@ pub(crate) async fn receive(recv: &mut RecvStream, decoder: &mut Decoder) -> Opt
 
 /// Answers a question of a peer; `None` refuses it. A peer that no longer listens is no error.
 pub(crate) async fn respond(mut send: SendStream, answer: Option<Bytes>) {
-    let (kind, body) = match answer.filter(|body| body.len() <= MAX_ANSWER) {
+    let (kind, mut body) = match answer.filter(|body| body.len() <= MAX_MESSAGE) {
         Some(body) => (Kind::Answer, body),
         None => (Kind::Refused, Bytes::new()),
     };
     rank(&send, kind, body.len());
-    let reply = frame(kind, &body);
-    if let Ok(Ok(())) = timeout(PATIENCE, send.write_chunk(reply)).await {
-        let _ = send.finish();
+    let mut header = BytesMut::with_capacity(HEADER);
+    put_header(&mut header, kind, body.len());
+    let mut chunk = header.freeze();
+    while !chunk.is_empty() {
+        if !matches!(timeout(PATIENCE, send.write_chunk(chunk)).await, Ok(Ok(()))) {
+            return;
+        }
+        chunk = body.split_to(body.len().min(PROGRESS_BYTES));
     }
+    let _ = send.finish();
 }
 
 /// Gives a stream the place its body deserves.
@@ -160,21 +194,18 @@ fn rank(send: &SendStream, kind: Kind, len: usize) {
 }
 
 /// One frame that is all its stream carries.
-async fn read_message(mut recv: RecvStream, limit: usize) -> Result<(Kind, Bytes), Exchange> {
-    match recv.read_to_end(HEADER + limit).await {
-        Ok(bytes) => single(bytes, limit).map_err(|_| Exchange::Lost),
-        Err(quinn::ReadToEndError::TooLong) => {
+async fn read_message(mut recv: RecvStream, limit: usize, received: &AtomicUsize) -> Result<(Kind, Bytes), Exchange> {
+    let (mut decoder, mut total) = (Decoder::new(limit), 0);
+    while let Some(chunk) = recv.read_chunk(PROGRESS_BYTES, true).await.map_err(|_| Exchange::Lost)? {
+        total += chunk.bytes.len();
+        if total > HEADER + limit {
             let _ = recv.stop(VarInt::from_u32(0));
-            Err(Exchange::TooLarge)
+            return Err(Exchange::TooLarge);
         }
-        Err(quinn::ReadToEndError::Read(_)) => Err(Exchange::Lost),
+        received.fetch_add(chunk.bytes.len(), Relaxed);
+        decoder.buffer(0, 0).extend_from_slice(&chunk.bytes);
     }
-}
-
-fn single(bytes: Vec<u8>, limit: usize) -> Result<(Kind, Bytes), FrameError> {
-    let mut decoder = Decoder::new(limit);
-    *decoder.buffer(0, 0) = BytesMut::from(Bytes::from(bytes));
-    decoder.poll_frame()?.ok_or(FrameError::Malformed("message"))
+    decoder.poll_frame().ok().flatten().ok_or(Exchange::Lost)
 }
 
 #[cfg(test)]

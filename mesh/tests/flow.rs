@@ -168,3 +168,20 @@ fn lanes_share_a_narrow_line_evenly() {
         assert!(2 * least >= *most, "{arrived:?}");
     });
 }
+
+#[test]
+fn frames_and_answers_beyond_the_frame_size_arrive_whole_and_in_order() {
+    let [first, second] = two();
+    let huge: Bytes = (0..=250).cycle().take(5 * mesh::MAX_FRAME + 1).collect();
+    let frames = [Bytes::from_static(b"before"), huge.clone(), Bytes::from_static(b"between"), huge];
+    for frame in &frames {
+        first.mesh.send(NodeId(1), 0, frame.clone()).unwrap();
+    }
+    wait("all frames", Duration::from_secs(60), || second.received(0, 0) == frames.len());
+    assert!(second.recorder.seen.lock().unwrap().frames[&(0, 0)] == frames);
+    assert_eq!(second.mesh.received_bytes(NodeId(0), 0), frames.iter().map(|frame| frame.len() as u64).sum::<u64>());
+
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
+    let answer = runtime.block_on(first.mesh.request(NodeId(1), Bytes::from_static(b"huge"), Duration::from_secs(10)));
+    assert_eq!(answer.map(|answer| answer.len()), Ok(3 * mesh::MAX_ANSWER));
+}

@@ -41,6 +41,8 @@ pub(crate) enum Kind {
     Took = 0x0b,
     /// One frame of the application.
     Application = 0x10,
+    /// Part of a frame of the application that exceeds `MAX_FRAME`: `bytes that follow u32 | bytes`. Earlier versions skip it.
+    Fragment = 0x11,
 }
 
 impl Kind {
@@ -58,6 +60,7 @@ impl Kind {
             0x0a => Kind::Piece,
             0x0b => Kind::Took,
             0x10 => Kind::Application,
+            0x11 => Kind::Fragment,
             _ => return None,
         })
     }
@@ -95,7 +98,7 @@ pub(crate) fn put_header(buf: &mut BytesMut, kind: Kind, len: usize) {
     buf.put_u32(u32::try_from(len).unwrap_or(u32::MAX));
     buf.put_u8(kind as u8);
     buf.put_u8(VERSION);
-    buf.put_u16(0);
+    buf.put_u16(if kind == Kind::Fragment { MAY_IGNORE } else { 0 });
 }
 
 /// One whole frame.
@@ -204,7 +207,7 @@ mod tests {
     #[test]
     fn the_bytes_of_a_frame_never_change() {
         assert_eq!(&frame(Kind::Application, b"abc")[..], b"\0\0\0\x03\x10\x01\0\0abc");
-        let golden: [(Kind, &[u8]); 12] = [
+        let golden: [(Kind, &[u8]); 13] = [
             (Kind::Hello, b"\0\0\0\0\x01\x01\0\0"),
             (Kind::Open, b"\0\0\0\0\x02\x01\0\0"),
             (Kind::Lane, b"\0\0\0\0\x03\x01\0\0"),
@@ -217,6 +220,7 @@ mod tests {
             (Kind::Piece, b"\0\0\0\0\x0a\x01\0\0"),
             (Kind::Took, b"\0\0\0\0\x0b\x01\0\0"),
             (Kind::Application, b"\0\0\0\0\x10\x01\0\0"),
+            (Kind::Fragment, b"\0\0\0\0\x11\x01\0\x01"),
         ];
         for (kind, bytes) in golden {
             assert_eq!(frame(kind, b""), bytes, "{kind:?}");

@@ -74,6 +74,8 @@ impl Handler for Recorder {
                     responder.answer(body);
                 } else if body.starts_with(b"large") {
                     responder.answer(Bytes::from(vec![7; mesh::MAX_ANSWER]));
+                } else if body.starts_with(b"huge") {
+                    responder.answer(Bytes::from(vec![7; 3 * mesh::MAX_ANSWER]));
                 } else if body.starts_with(b"keep") {
                     seen.kept.push(responder);
                 }
