@@ -3,10 +3,15 @@
 //! Invariants: whoever entered leaves (`Place`, `Visitor`); the table is bounded, and what it forgets first is who has
 //! nothing and asks for nothing; an address that does not fit any more is not counted rather than refused: the node's own
 //! limits hold all the same. IPv6 clients are known by their /64, which is what a provider gives to one of them.
+//!
+//! The requests of an admitted session are not new connections: a polling client may open a socket for each of them. An address
+//! with sessions therefore has no rate limit on sockets, and each session raises the number of sockets it may hold.
 
 use std::{
     collections::HashMap,
+    hash::{BuildHasher, Hash, RandomState},
     net::IpAddr,
+    num::NonZeroU64,
     sync::{Arc, Mutex, PoisonError},
     time::{Duration, Instant},
 };
@@ -26,18 +31,27 @@ const SWEEP_EVERY: Duration = Duration::from_secs(1);
 const BURST_SECONDS: u64 = 5;
 /// How long an address is refused whose clients were not who they said too often (`reliability.md` 4.4).
 const BARRED_FOR: Duration = Duration::from_secs(60);
+/// Sockets that a session may hold: a poll, a POST, an upgrade, and one that is closing.
+const SOCKETS_PER_SESSION: usize = 4;
+/// How long after a forwarded request its address is assumed to have sessions on other nodes.
+const FORWARDED_FOR: Duration = Duration::from_secs(60);
+/// Failures with one credential that count. A client that keeps retrying a stale credential is not guessing.
+const REPEATS_COUNTED: u8 = 5;
+/// Failed credentials that are remembered. All are forgotten when there are more.
+const CREDENTIALS_MAX: usize = 65_536;
 
 /// A client address, as far as limits tell them apart.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-pub(crate) struct Client(u64);
+pub(crate) struct Client(NonZeroU64);
 
 impl From<IpAddr> for Client {
     fn from(address: IpAddr) -> Client {
-        match address.to_canonical() {
+        let bits = match address.to_canonical() {
             // No IPv6 network begins with these bits.
-            IpAddr::V4(address) => Client(0xffff_ffff_0000_0000 | u64::from(address.to_bits())),
-            IpAddr::V6(address) => Client((address.to_bits() >> 64) as u64),
-        }
+            IpAddr::V4(address) => 0xffff_ffff_0000_0000 | u64::from(address.to_bits()),
+            IpAddr::V6(address) => (address.to_bits() >> 64) as u64,
+        };
+        Client(NonZeroU64::new(bits).unwrap_or(NonZeroU64::MIN))
     }
 }
 
@@ -73,6 +87,8 @@ struct Entry {
     sessions: Account,
     failures: Bucket,
     barred_until: Option<Instant>,
+    /// Until then the address is assumed to have sessions on other nodes.
+    forwarded_until: Option<Instant>,
 }
 
 impl Entry {
@@ -81,6 +97,12 @@ impl Entry {
             Kind::Socket => &mut self.sockets,
             Kind::Session => &mut self.sessions,
         }
+    }
+
+    /// The sessions whose requests need sockets here. Those on other nodes cannot be counted, so the most is assumed.
+    fn sessions_served(&self, open_max: Option<usize>, now: Instant) -> usize {
+        let forwards = self.forwarded_until.is_some_and(|until| until > now);
+        self.sessions.open.max(if forwards { open_max.unwrap_or(1) } else { 0 })
     }
 
     fn is_idle(&self, now: Instant) -> bool {
@@ -99,6 +121,8 @@ impl Entry {
 struct Table {
     entries: HashMap<Client, Entry>,
     swept: Option<Instant>,
+    /// How often a credential has failed, by the fingerprint of address and credential.
+    repeats: HashMap<u64, u8>,
 }
 
 /// See the module.
@@ -106,6 +130,7 @@ struct Table {
 pub(crate) struct Addresses {
     bounds: ArcSwap<Bounds>,
     table: Mutex<Table>,
+    hasher: RandomState,
 }
 
 /// What an address may have; what is `None` is not counted.
@@ -130,7 +155,11 @@ impl Bounds {
 impl Addresses {
     /// Nobody is there.
     pub(crate) fn new(limits: &Limits) -> Addresses {
-        Addresses { bounds: ArcSwap::from_pointee(Bounds::new(limits)), table: Mutex::default() }
+        Addresses {
+            bounds: ArcSwap::from_pointee(Bounds::new(limits)),
+            table: Mutex::default(),
+            hasher: RandomState::new(),
+        }
     }
 
     /// Other limits from now on. Who came while there was none is not counted, and nobody has to leave.
@@ -154,21 +183,47 @@ impl Addresses {
         if kind == Kind::Session && entry.is_barred(now) {
             return Err(Excess::Barred);
         }
+        let sessions = if kind == Kind::Socket { entry.sessions_served(bounds.open_max, now) } else { 0 };
         let account = entry.account(kind);
-        if bounds.rate.is_some_and(|rate| !account.arrivals.take(rate, 1, now)) {
+        if sessions == 0 && bounds.rate.is_some_and(|rate| !account.arrivals.take(rate, 1, now)) {
             return Err(Excess::Rate);
         }
-        if bounds.open_max.is_some_and(|max| account.open >= max) {
+        if bounds
+            .open_max
+            .is_some_and(|max| account.open >= max.saturating_add(sessions.saturating_mul(SOCKETS_PER_SESSION)))
+        {
             return Err(Excess::Open);
         }
         account.open += 1;
         Ok(Some(client))
     }
 
-    /// A client was not admitted; too often, and its address is barred.
-    pub(crate) fn fail(&self, client: Client, now: Instant) {
-        let Some(rate) = self.bounds.load().failures else { return };
+    /// A request from this address carried a valid id of a session on another node.
+    pub(crate) fn note_forwarded(&self, address: IpAddr, now: Instant) {
         let mut table = self.table.lock().unwrap_or_else(PoisonError::into_inner);
+        if let Some(entry) = table.entries.get_mut(&Client::from(address)) {
+            entry.forwarded_until = Some(now + FORWARDED_FOR);
+        }
+    }
+
+    /// A keyed hash that tells credentials apart without keeping them.
+    pub(crate) fn fingerprint(&self, credential: impl Hash) -> u64 {
+        self.hasher.hash_one(credential)
+    }
+
+    /// A client was refused with this credential. Too many failures bar its address.
+    pub(crate) fn fail(&self, client: Client, credential: impl Hash, now: Instant) {
+        let Some(rate) = self.bounds.load().failures else { return };
+        let fingerprint = self.fingerprint((client, credential));
+        let mut table = self.table.lock().unwrap_or_else(PoisonError::into_inner);
+        if table.repeats.len() >= CREDENTIALS_MAX {
+            table.repeats.clear();
+        }
+        let repeats = table.repeats.entry(fingerprint).or_default();
+        if *repeats >= REPEATS_COUNTED {
+            return;
+        }
+        *repeats += 1;
         if let Some(entry) = table.entries.get_mut(&client)
             && !entry.failures.take(rate, 1, now)
         {
@@ -219,7 +274,7 @@ mod tests {
             rate: Rate::per_second(per_second, per_second * BURST_SECONDS),
             failures: None,
         };
-        Addresses { bounds: ArcSwap::from_pointee(bounds), table: Mutex::default() }
+        Addresses { bounds: ArcSwap::from_pointee(bounds), table: Mutex::default(), hasher: RandomState::new() }
     }
 
     #[test]
@@ -229,7 +284,7 @@ mod tests {
         let enter = |text, at| addresses.enter(ip(text), Kind::Session, at);
         let client = enter("192.0.2.1", now).unwrap().unwrap();
         let fail = |()| {
-            addresses.fail(client, now);
+            addresses.fail(client, "guess", now);
             addresses.is_barred(client, now)
         };
         assert_eq!([(); 4].map(fail), [false, false, false, true]);
@@ -237,6 +292,33 @@ mod tests {
         assert_eq!(enter("192.0.2.1", now + Duration::from_secs(59)), Err(Excess::Barred));
         assert!(addresses.enter(ip("192.0.2.1"), Kind::Socket, now).is_ok(), "a session that polls goes on");
         assert!(enter("192.0.2.2", now).is_ok() && enter("192.0.2.1", now + Duration::from_secs(60)).is_ok());
+    }
+
+    #[test]
+    fn retrying_one_stale_credential_bars_no_address_but_guessing_does() {
+        let (addresses, now) = (addresses(0, 0), clock::now());
+        addresses.bounds.store(Arc::new(Bounds { open_max: None, rate: None, failures: Rate::per_minute(10) }));
+        let client = addresses.enter(ip("192.0.2.1"), Kind::Session, now).unwrap().unwrap();
+        (0..1_000).for_each(|_| addresses.fail(client, "stale", now));
+        assert!(!addresses.is_barred(client, now));
+        (0..6).for_each(|guess| addresses.fail(client, guess, now));
+        assert!(addresses.is_barred(client, now));
+    }
+
+    #[test]
+    fn sockets_of_an_address_with_sessions_are_bounded_in_number_but_not_in_rate() {
+        for (forwarded, allowed) in [(false, 2 + SOCKETS_PER_SESSION), (true, 2 + 2 * SOCKETS_PER_SESSION)] {
+            let (addresses, now, address) = (addresses(2, 1), clock::now(), ip("192.0.2.1"));
+            let socket = || addresses.enter(address, Kind::Socket, now);
+            addresses.leave(socket().unwrap().unwrap(), Kind::Socket);
+            if forwarded {
+                addresses.note_forwarded(address, now);
+            } else {
+                addresses.enter(address, Kind::Session, now).unwrap();
+            }
+            (0..1_000).for_each(|_| addresses.leave(socket().unwrap().unwrap(), Kind::Socket));
+            assert_eq!((0..100).take_while(|_| socket().is_ok()).count(), allowed);
+        }
     }
 
     fn ip(text: &str) -> IpAddr {

@@ -28,6 +28,8 @@ pub(crate) const BARRED: &str = "clients of your address were refused too often;
 pub(crate) struct Place {
     context: Arc<Context>,
     client: Option<Client>,
+    /// The fingerprint of the credentials that its first request may have carried.
+    credentials: u64,
 }
 
 /// Somebody who has a place, and the random part of the name that the session will get.
@@ -39,6 +41,8 @@ pub(crate) struct Newcomer {
     pub(crate) headers: Headers,
     /// The query of that request, if it is a client of Socket.IO 1 or 2, which speaks by it.
     pub(crate) old: Option<Box<str>>,
+    /// Its client accepts any number of packets in a polling response.
+    pub(crate) long_responses: bool,
 }
 
 /// A socket that is no WebSocket, or not yet.
@@ -105,7 +109,7 @@ impl Context {
             return Err(NoPlace::Memory);
         }
         let before = self.connections.fetch_add(1, Ordering::Relaxed);
-        let mut place = Place { context: self.clone(), client: None };
+        let mut place = Place { context: self.clone(), client: None, credentials: 0 };
         if before >= self.settings().config.limits.connections {
             return Err(NoPlace::Full);
         }
@@ -114,7 +118,20 @@ impl Context {
         getrandom::fill(&mut random).map_err(|_| NoPlace::Full)?;
         let query = request.uri().query().unwrap_or_default();
         let old = (Query::parse(query).revision() == Some(Revision::V3)).then(|| query.into());
-        Ok(Newcomer { place, random, address, headers: Headers::of_request(&self.headers, request), old })
+        if place.client.is_some() {
+            let headers: Vec<_> = self.headers.iter().flat_map(|name| request.headers().get_all(name)).collect();
+            let parameters: Vec<_> = query.split('&').filter(|pair| !pair.starts_with("t=")).collect();
+            place.credentials = self.addresses.fingerprint((headers, parameters));
+        }
+        let long_responses = accepts_long_responses(query);
+        Ok(Newcomer {
+            long_responses,
+            place,
+            random,
+            address,
+            headers: Headers::of_request(&self.headers, request),
+            old,
+        })
     }
 
     /// Lets a socket in. Of a trusted proxy there may be any number: its clients are told apart by what it says of them.
@@ -128,11 +145,17 @@ impl Context {
     }
 }
 
+/// Whether the handshake is from a client other than python-engineio, which rejects responses of more than 16 packets. That
+/// client's cache-busting parameter `t` is a decimal fraction or absent; the JavaScript client's is a short random word.
+fn accepts_long_responses(query: &str) -> bool {
+    query.split('&').any(|pair| pair.starts_with("t=") && !pair.contains('.'))
+}
+
 impl Place {
-    /// Its client was not admitted.
-    pub(crate) fn fail(&self, now: Instant) {
+    /// Its client was refused with this `auth` object.
+    pub(crate) fn fail(&self, auth: Option<&str>, now: Instant) {
         if let Some(client) = self.client {
-            self.context.addresses.fail(client, now);
+            self.context.addresses.fail(client, (self.credentials, auth), now);
         }
     }
 

@@ -25,6 +25,7 @@ use crate::{
     conduct::Conduct,
     handler::{Headers, Identity},
     key::ConnKey,
+    outbox::behind_max,
     recovery::Session,
     room::RoomId,
     transport::PollReply,
@@ -112,6 +113,20 @@ impl Connection {
         let wire = self.wire.as_ref().filter(|wire| wire.is_transport());
         let waiting = wire.map_or_else(|| self.session.buffered_bytes(), Wire::behind);
         waiting > 0 && waiting + bytes > queue_bytes / 2
+    }
+
+    /// Whether more waits for the client's polls than a WebSocket client may be behind.
+    pub(crate) fn polls_too_slowly(&self, queue_bytes: usize) -> bool {
+        self.session.is_buffered_beyond(behind_max(queue_bytes))
+    }
+
+    /// Stops or resumes the client's input, depending on whether its queue of delayed input is full.
+    pub(crate) fn apply_backpressure(&mut self) {
+        self.conduct.release_post();
+        let is_full = self.conduct.is_full();
+        if let Some(wire) = self.direct() {
+            wire.line().set_paused(is_full);
+        }
     }
 
     /// Gives one message to the client, by whatever transport it has.

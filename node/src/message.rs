@@ -40,6 +40,8 @@ pub(crate) enum Message {
     PostStarted { sid: Sid, reply: oneshot::Sender<Result<usize, PollReply>> },
     /// Its body.
     Post { sid: Sid, body: Bytes, reply: oneshot::Sender<PollReply> },
+    /// More of a slow body has arrived.
+    PostProgress { sid: Sid },
     /// Its body never came or was too large.
     PostAborted { sid: Sid },
     /// Does this session live here?
@@ -142,6 +144,7 @@ impl Weigh for Message {
             | Message::GetAborted { .. }
             | Message::GetReleased { .. }
             | Message::PostStarted { .. }
+            | Message::PostProgress { .. }
             | Message::PostAborted { .. }
             | Message::Find { .. }
             | Message::Forwarded(_)

@@ -85,7 +85,7 @@ impl Outbox {
             return if self.is_lagging() { Progress::Blocked } else { Progress::Done };
         }
         let own = std::mem::take(&mut self.own);
-        self.offer(tcp, &own, |lag, written| lag.push_own(&own[written..]))
+        self.offer(tcp, &own, |lag, written| lag.push_own(&own, written))
     }
 
     /// Writes frames that others get too; what the kernel does not take stays shared with them.

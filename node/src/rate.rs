@@ -22,6 +22,12 @@ impl Rate {
         Some(Rate { unit: Duration::from_nanos(nanos), burst })
     }
 
+    /// The time in which `count` units are replenished.
+    fn cost(self, count: u64) -> Duration {
+        let unit = u64::try_from(self.unit.as_nanos()).unwrap_or(u64::MAX);
+        Duration::from_nanos(unit.saturating_mul(count))
+    }
+
     /// So many a minute, all of them at once if need be; `None` for none.
     pub(crate) fn per_minute(count: u64) -> Option<Rate> {
         let nanos = 60_000_000_000_u64.checked_div(count)?;
@@ -38,14 +44,24 @@ pub(crate) struct Bucket {
 impl Bucket {
     /// Takes so many, if there are so many.
     pub(crate) fn take(&mut self, rate: Rate, count: u64, now: Instant) -> bool {
-        let unit = u64::try_from(rate.unit.as_nanos()).unwrap_or(u64::MAX);
-        let cost = Duration::from_nanos(unit.saturating_mul(count));
+        let cost = rate.cost(count);
         let Some(full_at) = self.full_at.map_or(now, |at| at.max(now)).checked_add(cost) else { return false };
         let fits = full_at - now <= rate.burst;
         if fits {
             self.full_at = Some(full_at);
         }
         fits
+    }
+
+    /// How long until `count` units are available. An amount beyond the burst waits for a full bucket.
+    pub(crate) fn wait(&self, rate: Rate, count: u64, now: Instant) -> Duration {
+        let debt = self.full_at.map_or(Duration::ZERO, |at| at.saturating_duration_since(now));
+        debt.saturating_add(rate.cost(count).min(rate.burst)).saturating_sub(rate.burst)
+    }
+
+    /// Takes `count` units for which the caller has waited.
+    pub(crate) fn charge(&mut self, rate: Rate, count: u64, now: Instant) {
+        self.full_at = self.full_at.map_or(now, |at| at.max(now)).checked_add(rate.cost(count));
     }
 
     /// Whether it remembers nothing.

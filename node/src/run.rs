@@ -33,6 +33,7 @@ use crate::{
     message::Message,
     orders, server,
     shard::Shard,
+    tally::log_refusals,
     transport::websocket,
     wire::Line,
 };
@@ -77,6 +78,10 @@ async fn serve(start: Start) -> std::io::Result<Kept> {
     let shard = Shard::new(number, context, slots, end);
     shard.spawn(read_mailbox(shard.clone(), inbox));
     shard.spawn(server::accept(shard.clone(), listener));
+    if number == 0 {
+        let metrics = shard.context().metrics.clone();
+        shard.spawn(async move { log_refusals(&metrics).await });
+    }
     if missing.fetch_sub(1, Ordering::AcqRel) == 1 {
         shard.context().health.set(Fact::Listening, true);
     }

@@ -63,17 +63,23 @@ async fn serve(
 ) {
     let settings = shard.context().settings().clone();
     let limits = &settings.config.limits;
+    // hyper's header timeout also covers the idle time before a request. A proxy must be the one that closes an idle connection.
+    let is_proxy = settings.config.server.trusted_proxies.contains(guest.address);
+    let idle_timeout = if is_proxy { limits.keep_alive } else { limits.header_timeout };
+    let served = std::cell::Cell::new(false);
     let service = service_fn(|request| {
+        served.set(true);
         let shard = shard.clone();
         async move { Ok::<_, Infallible>(answer(&shard, guest, request).await) }
     });
     let mut http = http1::Builder::new();
     http.timer(TokioTimer::new())
-        .header_read_timeout(limits.header_timeout.saturating_sub(waited))
+        .header_read_timeout(idle_timeout.saturating_sub(waited))
         .max_headers(limits.headers)
         .max_buf_size(limits.header_bytes.bytes().max(HEADER_BYTES_MIN));
     if let Err(error) = http.serve_connection(TokioIo::new(stream), service).with_upgrades().await {
-        if error.is_parse() || error.is_timeout() {
+        // Closing an idle keep-alive connection is no refusal.
+        if error.is_parse() || (error.is_timeout() && !served.get()) {
             shard.context().metrics.rejected.of(RejectReason::Headers).inc();
         }
         tracing::debug!(%error, "a client's HTTP connection ended");
@@ -111,7 +117,11 @@ async fn engine(shard: &Rc<Shard>, guest: Guest, request: Request<Incoming>) -> 
     let query = Query::parse(request.uri().query().unwrap_or_default());
     let wants_websocket = is_upgrade(request.headers());
     let visit = Visit::of(guest, request.headers(), &shard.context().settings().config.server.trusted_proxies);
-    match route(shard, &visit, &request, &query).await {
+    let routed = route(shard, &visit, &request, &query).await;
+    if let Ok(Route::Poll { home: Home::Elsewhere, .. } | Route::WebSocket(Some((Home::Elsewhere, _)))) = routed {
+        shard.context().addresses.note_forwarded(visit.address, clock::now());
+    }
+    match routed {
         Ok(Route::Poll { home, sid, callback }) => {
             let reply = polling::serve(shard, home, sid, request).await;
             finish(shard, reply.for_callback(callback.as_deref()))

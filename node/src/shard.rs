@@ -82,6 +82,11 @@ impl Shard {
         self.gateway.borrow().message_max(key)
     }
 
+    /// Reports that more of a long WebSocket message has arrived. It causes no turn. Never call it from inside the gateway.
+    pub(crate) fn note_progress(&self, key: ConnKey, now: Instant) {
+        self.gateway.borrow_mut().handle_websocket_progress(key, now);
+    }
+
     /// Gives the gateway a message of a client, which has so many bytes; one that comes too late is refused, and costs no turn.
     /// Never call it from inside itself.
     pub(crate) fn hear(&self, bytes: usize, late: bool, message: impl FnOnce(&mut Gateway)) {

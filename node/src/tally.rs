@@ -3,8 +3,11 @@
 //! Invariants: hot paths touch only these plain integers; `flush` leaves all of them at zero, but for what a counter would have to
 //! go backwards for.
 
+mod log;
+
 use std::time::{Duration, Instant};
 
+pub(crate) use self::log::log_refusals;
 use crate::{
     clock,
     metrics::{DropReason, Label as _, Metrics, PacketType, Path, RejectReason, Sent, Source},

@@ -14,10 +14,12 @@ use http_body_util::Full;
 use mesh::wire::forward::{Content, Word};
 use protocol::engine::{Revision, session::Refusal, v3::jsonp};
 
-use crate::{context::Context, metrics::RejectReason};
+use crate::{context::Context, metrics::RejectReason, pressure::Level};
 
 /// Bytes a second that whatever a client has begun to send must come with (`reliability.md` 4.4).
 const RATE_MIN: f64 = 1_024.0;
+/// An incomplete message of more than this many bytes is given up when memory is short.
+const LARGE_UPLOAD_BYTES: usize = 2 << 20;
 /// The packet that answers a poll without saying anything (`protocol.md` 2), and the same for an old client (8).
 const NOOP: &str = "6";
 const OLD_NOOP: &str = "1:6";
@@ -31,6 +33,11 @@ const CONTENT_SCRIPT: &str = "text/javascript; charset=UTF-8";
 /// The limit that a message of more than `max` bytes is beyond: only who is in no namespace may say less than all.
 fn beyond(max: usize, context: &Context) -> RejectReason {
     if max < context.settings().session.max_payload { RejectReason::ConnectBytes } else { RejectReason::Payload }
+}
+
+/// Whether an upload of which `received` bytes have arrived must be given up to free memory.
+fn must_shed_upload(received: usize, context: &Context) -> bool {
+    received > LARGE_UPLOAD_BYTES && context.pressure.level() >= Level::Polling
 }
 
 /// Body of every answer of the client port.

@@ -6,7 +6,13 @@
 //! - a wire that is taken out of its connection is ended (`close`, `end`): its cursors are released and its tasks, which
 //!   hold the same `Line`, learn of it and stop.
 
-use std::{cell::Cell, hint::black_box, io, rc::Rc};
+use std::{
+    cell::{Cell, RefCell},
+    hint::black_box,
+    io,
+    rc::Rc,
+    task::Waker,
+};
 
 use bytes::Bytes;
 use protocol::engine::{frame, session::CloseReason};
@@ -26,12 +32,34 @@ pub(crate) struct Line {
     ended: Cell<bool>,
     /// Told once, when it has.
     end: Notify,
+    /// The socket must not be read for now.
+    paused: Cell<bool>,
+    /// Wakes the reader when the pause ends.
+    reader: RefCell<Option<Waker>>,
 }
 
 impl Line {
     /// The socket; only the wire writes to it.
     pub(crate) fn tcp(&self) -> &Tcp {
         &self.tcp
+    }
+
+    /// Stops or resumes reading. While the socket is not read, TCP flow control slows the client down.
+    pub(crate) fn set_paused(&self, paused: bool) {
+        if self.paused.replace(paused)
+            && !paused
+            && let Some(reader) = self.reader.take()
+        {
+            reader.wake();
+        }
+    }
+
+    /// Whether reading is paused. If so, `reader` is woken when it resumes.
+    pub(crate) fn is_paused(&self, reader: &Waker) -> bool {
+        if self.paused.get() {
+            self.reader.replace(Some(reader.clone()));
+        }
+        self.paused.get()
     }
 
     /// Whether the wire has ended.
@@ -97,7 +125,13 @@ pub(crate) struct Wire {
 impl Wire {
     /// A candidate that writes to this socket.
     pub(crate) fn new(tcp: Tcp) -> Wire {
-        let line = Rc::new(Line { tcp, ended: Cell::new(false), end: Notify::new() });
+        let line = Rc::new(Line {
+            tcp,
+            ended: Cell::new(false),
+            end: Notify::new(),
+            paused: Cell::new(false),
+            reader: RefCell::new(None),
+        });
         Wire { line, outbox: Outbox::default(), lags: false, is_transport: false }
     }
 

@@ -12,7 +12,10 @@
 
 mod support;
 
-use std::{thread::sleep, time::Duration};
+use std::{
+    thread::sleep,
+    time::{Duration, Instant},
+};
 
 use support::{
     metric,
@@ -39,6 +42,18 @@ fn ask(node: &Node, request: &[u8]) -> (Answer, Connection) {
 fn counts(node: &Node, reason: &str, times: f64) {
     until(&format!("{times} of {reason}"), || rejected(node, reason) >= times);
     assert_eq!(rejected(node, reason), times, "{reason}");
+}
+
+/// Sends an event `count` times at once, and measures how long it takes until all are acknowledged as ok.
+#[expect(clippy::disallowed_methods, reason = "the test measures a delay")]
+fn time_for_acks(socket: &mut WebSocket, count: usize, event: &str) -> Duration {
+    let start = Instant::now();
+    (0..count).for_each(|id| socket.text(&format!("42{id}[{event}]")));
+    for _ in 0..count {
+        let ack = socket.packet();
+        assert!(matches!(&ack, Frame::Text(ack) if ack.contains("\"ok\":true")), "{ack:?}");
+    }
+    start.elapsed()
 }
 
 fn is_closed(socket: &mut WebSocket, code: u16, words: &str) {
@@ -212,17 +227,12 @@ fn every_poll_and_post_of_a_foreign_page_is_refused_and_says_nothing_to_it() {
 }
 
 #[test]
-fn messages_beyond_the_rate_are_refused_and_a_flood_closes_the_connection() {
+fn messages_beyond_the_rate_are_delayed_and_a_flood_closes_the_connection() {
     let node = Node::start_with(&[("STARLING_LIMITS__MESSAGES_PER_SECOND", "10")]);
     let mut socket = WebSocket::connected(node.clients);
-    let acks: Vec<String> = (0..25).map(|_| socket.ask("room:leave", r#"{"room":"r"}"#)).collect();
-    // CONNECT was the first of the twenty that may come at once.
-    let refused = acks.iter().filter(|ack| ack.contains(r#""code":"rate_limited""#)).count();
-    assert!((1..=6).contains(&refused), "{acks:?}");
-    assert!(acks[..19].iter().all(|ack| ack.contains("\"ok\":true")), "{acks:?}");
-    counts(&node, "rate_limited", f64::from(u32::try_from(refused).unwrap()));
-    sleep(Duration::from_millis(300));
-    assert!(socket.ask("room:leave", r#"{"room":"r"}"#).contains("\"ok\":true"));
+    // Twenty pass at once, and the other ten take a second.
+    assert!(time_for_acks(&mut socket, 30, r#""room:leave",{"room":"r"}"#) > Duration::from_millis(900));
+    assert_eq!(rejected(&node, "rate_limited"), 0.0);
 
     for _ in 0..400 {
         socket.text(r#"42["nobody handles this"]"#);
@@ -249,17 +259,16 @@ fn bytes_and_joins_have_rates_of_their_own() {
     let node = Node::start_with(&[
         ("STARLING_LIMITS__BYTES_PER_SECOND", "1KiB"),
         ("STARLING_LIMITS__JOINS_PER_SECOND", "1"),
+        ("STARLING_LIMITS__ROOMS_PER_SOCKET", "4"),
         ("STARLING_SOCKETIO__MAX_PAYLOAD", "2KiB"),
     ]);
     let mut socket = WebSocket::connected(node.clients);
-    let filler = format!(r#"{{"room":"r","pad":"{}"}}"#, "x".repeat(900));
-    let acks: Vec<String> = (0..3).map(|_| socket.ask("room:leave", &filler)).collect();
-    assert!(acks[1].contains("\"ok\":true") && acks[2].contains("rate_limited"), "{acks:?}");
+    let padded = format!(r#""room:leave",{{"room":"r","pad":"{}"}}"#, "x".repeat(1_000));
+    assert!(time_for_acks(&mut socket, 3, &padded) > Duration::from_millis(900));
 
     let mut socket = WebSocket::connected(node.clients);
-    let joins: Vec<String> = (0..3).map(|n| socket.ask("room:join", &format!(r#"{{"room":"r{n}"}}"#))).collect();
-    assert!(joins[1].contains("\"ok\":true") && joins[2].contains("rate_limited"), "{joins:?}");
-    assert!(socket.ask("room:leave", r#"{"room":"r1"}"#).contains("\"ok\":true"));
+    let join = r#""room:join",{"room":"r"}"#;
+    assert!(time_for_acks(&mut socket, 5, join) > Duration::from_millis(900));
     node.stop().unwrap();
 }
 

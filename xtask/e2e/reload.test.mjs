@@ -81,10 +81,12 @@ describe("a configuration that changes while clients are connected", () => {
     await join(client, room);
     const burst = () => Promise.all(Array.from({ length: 8 }, () => ask(client, "room:publish", { room, event: "m", args: [] })));
     assert.ok((await burst()).every(({ ok }) => ok));
-    await reload(file({ limits: "messages_per_second = 1\nconnections = 1" }));
+    await reload(file({ limits: "messages_per_second = 2\nconnections = 1" }));
     // A thread that has nothing to do looks once a second.
     await pause(1_100);
-    assert.ok((await burst()).some(({ code }) => code === "rate_limited"));
+    const start = performance.now();
+    assert.ok((await burst()).every(({ ok }) => ok));
+    assert.ok(performance.now() - start > 1_900, "the burst was not delayed");
     await assert.rejects(connect(node.url));
     await reload(file());
     await connect(node.url);

@@ -13,18 +13,18 @@ use super::{Origin, Size};
 pub struct Limits {
     /// Open connections of this node.
     pub connections: usize,
-    /// Of them, of one client address (IPv6: of one /64), and as many sockets that are no WebSocket; 0 is no limit.
+    /// Sessions of one client address (IPv6: of one /64), and as many sockets beyond those its sessions need; 0 is no limit.
     pub per_ip: usize,
-    /// Sockets, and sessions, that one client address may open a second, five seconds' worth at once; 0 is no limit.
+    /// Sessions that one client address may open a second, five seconds' worth at once; 0 is no limit.
     pub per_ip_rate: usize,
     /// Times a minute that clients of one address may be refused by who they say they are (`Handler::admit`), before all of
     /// them are for a minute; 0 is no limit.
     pub failed_auth_per_minute: usize,
-    /// Messages a second of one connection, two seconds' worth at once; 0 is no limit.
+    /// Messages a second of one connection, two seconds' worth at once; more are delayed. 0 is no limit.
     pub messages_per_second: usize,
     /// Their bytes; 0 is no limit.
     pub bytes_per_second: Size,
-    /// Rooms a second that one connection may join, two seconds' worth at once; 0 is no limit.
+    /// Rooms a second that one connection may join, after a burst of `rooms_per_socket`; 0 is no limit.
     pub joins_per_second: usize,
     /// Rooms one socket may be in.
     pub rooms_per_socket: usize,
@@ -54,7 +54,7 @@ pub struct Limits {
     pub header_bytes: Size,
     /// How long a block of headers may take.
     pub header_timeout: Duration,
-    /// How long the body of a request may take.
+    /// How long the body of a request may pause.
     pub body_timeout: Duration,
     /// How long an idle HTTP connection from a trusted proxy stays open.
     pub keep_alive: Duration,
@@ -69,18 +69,18 @@ impl Limits {
         const KIB: u64 = 1 << 10;
         Limits {
             connections: 20_000,
-            per_ip: 200,
-            per_ip_rate: 20,
-            failed_auth_per_minute: 10,
-            messages_per_second: 100,
+            per_ip: 1_000,
+            per_ip_rate: 200,
+            failed_auth_per_minute: 1_000,
+            messages_per_second: 500,
             bytes_per_second: Size(1_000_000),
-            joins_per_second: 20,
+            joins_per_second: 100,
             rooms_per_socket: 128,
             namespaces: 8,
             name_bytes: 256,
             attachments: 10,
             json_depth: 64,
-            packets_per_poll: 4_096,
+            packets_per_poll: 16_384,
             connect_bytes: Size(16 * KIB),
             fragments: 1_024,
             assembly_timeout: Duration::from_secs(10),
@@ -94,6 +94,13 @@ impl Limits {
             keep_alive: Duration::from_secs(660),
             tls_timeout: Duration::from_secs(5),
             memory_bytes: None,
+        }
+    }
+
+    /// Unless it is set, `bytes_per_second` allows one message of the largest size a second.
+    pub(super) fn follow_max_payload(&mut self, max_payload: Size, origins: &BTreeMap<String, Origin>) {
+        if !origins.contains_key("limits.bytes_per_second") {
+            self.bytes_per_second = Size(self.bytes_per_second.0.max(max_payload.0));
         }
     }
 

@@ -79,6 +79,7 @@ pub(super) fn defaults(facts: &Facts) -> Config {
 /// Fills in what depends on other values.
 pub(super) fn settle(config: &mut Config, origins: &BTreeMap<String, Origin>, has_file: bool) {
     let unset = |path: &str| !origins.contains_key(path);
+    config.limits.follow_max_payload(config.socketio.max_payload, origins);
     config.development = !has_file && config.server.listen.ip().is_loopback();
     if config.development {
         if unset("server.demo") {

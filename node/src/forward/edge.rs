@@ -32,6 +32,10 @@ use crate::{
 
 /// Packets of a poll's answer, each of which may be as large as the client's largest, and a third larger as base64.
 const ANSWER_PACKETS: usize = 32;
+/// The size assumed for those packets at least, because a history reply may be larger than a small `max_payload`.
+const PACKET_BYTES_MIN: usize = 1 << 20;
+/// How long the session's node may delay its reply to a POST as backpressure.
+const POST_DELAY_MAX: Duration = Duration::from_secs(600);
 
 /// How long a poll waits here at least while this node stops: a balancer that still sends it here would send it again at once.
 const POLL_LEAST: Duration = Duration::from_secs(1);
@@ -131,7 +135,7 @@ pub(crate) async fn post(shard: &Rc<Shard>, sid: Sid, body: impl Source) -> Poll
             early = pipe.recv() => Some(early?.ok_or(Failed::Lost)?),
             sent = pass_on(context, &pipe, &mut body) => { sent?; None }
         };
-        answer(context, &pipe, early, PATIENCE).await
+        answer(context, &pipe, early, POST_DELAY_MAX).await
     };
     let _carrying = shard.context().carried.request();
     counted(shard, ForwardKind::Post, posted).await.unwrap_or_else(PollReply::from)
@@ -216,7 +220,7 @@ async fn answer(context: &Context, pipe: &Pipe, first: Option<Bytes>, longest: D
         word = next(pipe, longest).await?;
     }
     let Ok(Word::Answer { status, content, code }) = Word::decode(&word) else { return Err(Failed::Lost) };
-    let max = ANSWER_PACKETS.saturating_mul(context.settings().session.max_payload);
+    let max = ANSWER_PACKETS.saturating_mul(context.settings().session.max_payload.max(PACKET_BYTES_MIN));
     let mut body = BytesMut::new();
     while let Some(piece) = timeout(PATIENCE, pipe.recv()).await.map_err(|_| Failed::Late)?? {
         pipe.took(piece.len()).await?;

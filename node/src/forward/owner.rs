@@ -3,7 +3,7 @@
 //! Invariants: the session's shard runs this, through the same calls as for a request of its own; whatever an edge does or
 //! leaves undone, a poll, a POST and a WebSocket are reported to their session when they end.
 
-use std::{rc::Rc, time::Duration};
+use std::{pin::pin, rc::Rc, time::Duration};
 
 use bytes::Bytes;
 use mesh::{
@@ -12,7 +12,7 @@ use mesh::{
 };
 use protocol::{engine::session::Refusal, sid::Sid};
 use tokio::{
-    sync::oneshot,
+    sync::{Notify, oneshot},
     time::{sleep, timeout},
 };
 
@@ -31,17 +31,35 @@ use crate::{
 /// A poll that is not answered by then is said to be heard, so that the edge knows that its session lives.
 const HEARD_AFTER: Duration = Duration::from_secs(1);
 
+/// The edge must accept this much of a reply within `PATIENCE`, however long the reply is.
+const REPLY_STEP_BYTES: usize = 256 * 1024;
+
 /// Serves what an edge brought for a session of this shard.
 pub(crate) async fn serve(shard: Rc<Shard>, Forwarded { what, sid, pipe }: Forwarded) {
     match what {
         What::Poll => poll(&shard, sid, &pipe).await,
-        What::Post => {
-            let reply = polling::post(&shard, shard.number(), sid, Sent(&pipe)).await;
-            let _ = timeout(PATIENCE, say(&pipe, reply)).await;
-        }
+        What::Post => post(&shard, sid, &pipe).await,
         What::Upgrade => upgrade(&shard, sid, &pipe).await,
         What::Leave => shard.with(|gateway| gateway.part_with(&sid, clock::now())),
     }
+}
+
+async fn post(shard: &Rc<Shard>, sid: Sid, pipe: &Pipe) {
+    let complete = Notify::new();
+    let mut posted = pin!(polling::post(shard, shard.number(), sid, Sent { pipe, complete: &complete }));
+    let delayed = async {
+        complete.notified().await;
+        sleep(HEARD_AFTER).await;
+    };
+    let reply = tokio::select! {
+        reply = &mut posted => reply,
+        // The reply is held back as backpressure. Without a sign of life the edge would give the session up.
+        () = delayed => {
+            let _ = timeout(PATIENCE, pipe.send(Word::Heard.encode())).await;
+            posted.await
+        }
+    };
+    let _ = say(pipe, reply).await;
 }
 
 async fn poll(shard: &Rc<Shard>, sid: Sid, pipe: &Pipe) {
@@ -70,15 +88,13 @@ async fn poll(shard: &Rc<Shard>, sid: Sid, pipe: &Pipe) {
     };
     drop(poll);
     let matters = reply.matters();
-    let answered = timeout(PATIENCE, async {
-        // An edge that has it whole finishes, and says nothing else.
-        let arrived = async {
-            // One that gave the poll back has finished already.
-            if given_back || pipe.recv().await?.is_none() { Ok(()) } else { Err(PipeError::Malformed) }
-        };
-        tokio::try_join!(say(pipe, reply), arrived)
-    });
-    let arrived = matches!(answered.await, Ok(Ok(_)));
+    // An edge that has the whole reply finishes, and sends nothing else. One that gave the poll back has finished already.
+    let mut confirmed = pin!(async { given_back || matches!(pipe.recv().await, Ok(None)) });
+    let mut sent = pin!(say(pipe, reply));
+    let arrived = tokio::select! {
+        sent = &mut sent => sent.is_ok() && timeout(PATIENCE, confirmed).await.unwrap_or(false),
+        confirmed = &mut confirmed => confirmed && sent.await.is_ok(),
+    };
     if matters && !arrived {
         shard.tell(shard.number(), Message::GetAborted { sid, lost: true });
     }
@@ -89,7 +105,7 @@ async fn upgrade(shard: &Rc<Shard>, sid: Sid, pipe: &Pipe) {
     shard.tell(shard.number(), Message::Find { sid, reply });
     let ends = if found.await.unwrap_or(false) { Tcp::pair() } else { Err(std::io::ErrorKind::NotFound.into()) };
     let Ok((ours, theirs)) = ends else {
-        let _ = timeout(PATIENCE, say(pipe, Refusal::UNKNOWN_SID.into())).await;
+        let _ = say(pipe, Refusal::UNKNOWN_SID.into()).await;
         return;
     };
     if pipe.send(Word::Heard.encode()).await.is_ok() {
@@ -100,15 +116,22 @@ async fn upgrade(shard: &Rc<Shard>, sid: Sid, pipe: &Pipe) {
 
 /// Sends a whole answer.
 async fn say(pipe: &Pipe, reply: PollReply) -> Result<(), PipeError> {
-    let (word, body) = reply.into_word();
-    pipe.send(word.encode()).await?;
-    pipe.send(body).await?;
+    let (word, mut body) = reply.into_word();
+    let send = async |bytes| timeout(PATIENCE, pipe.send(bytes)).await.unwrap_or(Err(PipeError::Lost));
+    send(word.encode()).await?;
+    while !body.is_empty() {
+        send(body.split_to(body.len().min(REPLY_STEP_BYTES))).await?;
+    }
     pipe.finish().await;
     Ok(())
 }
 
 /// The body of a POST as an edge sends it.
-struct Sent<'a>(&'a Pipe);
+struct Sent<'a> {
+    pipe: &'a Pipe,
+    /// Notified when the whole body has arrived.
+    complete: &'a Notify,
+}
 
 impl Source for Sent<'_> {
     fn least(&self) -> u64 {
@@ -116,10 +139,14 @@ impl Source for Sent<'_> {
     }
 
     async fn next(&mut self) -> Option<Result<Bytes, Broken>> {
-        let piece = match self.0.recv().await {
-            Ok(piece) => piece?,
+        let piece = match self.pipe.recv().await {
+            Ok(Some(piece)) => piece,
+            Ok(None) => {
+                self.complete.notify_one();
+                return None;
+            }
             Err(_) => return Some(Err(Broken)),
         };
-        Some(self.0.took(piece.len()).await.map(|()| piece).map_err(|_| Broken))
+        Some(self.pipe.took(piece.len()).await.map(|()| piece).map_err(|_| Broken))
     }
 }

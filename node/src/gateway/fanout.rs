@@ -15,7 +15,7 @@ use protocol::{
 };
 use smallvec::SmallVec;
 
-use super::{Gateway, Task, quota::Allowance, turn::READ_BYTES_MAX};
+use super::{Gateway, Task, quota::Allowance};
 use crate::{
     connection::Connection,
     key::{ConnKey, OwnMap},
@@ -168,7 +168,7 @@ impl Gateway {
                 for (_, message) in messages.filter(|(at, _)| !is_skipped(&skipped, *at)) {
                     connection.session.send(message.clone());
                 }
-                if connection.session.buffered_bytes() > queue_bytes + READ_BYTES_MAX {
+                if connection.polls_too_slowly(queue_bytes) {
                     self.broken.push((member, CloseReason::SlowConsumer));
                 }
             }

@@ -35,6 +35,7 @@ impl Gateway {
                 reply(to, started.map(|()| self.body_max(&sid)).map_err(PollReply::from));
             }
             Message::Post { sid, body, reply: to } => self.handle_post(&sid, body, to, now),
+            Message::PostProgress { sid } => self.handle_post_progress(&sid, now),
             Message::PostAborted { sid } => {
                 self.with_session(&sid, now, |session| session.handle_post_aborted(now));
             }
@@ -109,13 +110,23 @@ impl Gateway {
         self.lose_surveyed(node, now);
     }
 
+    fn handle_post_progress(&mut self, sid: &Sid, now: Instant) {
+        if let Some(key) = self.sids.get(sid).copied() {
+            self.note_upload(key, now);
+        }
+    }
+
     fn handle_post(&mut self, sid: &Sid, body: bytes::Bytes, to: oneshot::Sender<PollReply>, now: Instant) {
         self.tally.bytes_received += body.len() as u64;
         let handled = self.with_session(sid, now, |session| session.handle_post(body, now));
         if handled == Some(Err(Refusal::BAD_REQUEST)) {
             self.tally.rejected.push(RejectReason::Packets);
         }
-        reply(to, handled.unwrap_or(Err(Refusal::UNKNOWN_SID)).map_or_else(PollReply::from, |()| PollReply::ok()));
+        match (handled.unwrap_or(Err(Refusal::UNKNOWN_SID)), self.sids.get(sid).copied()) {
+            (Ok(()), Some(key)) => self.reply_to_post(key, to, now),
+            (Ok(()), None) => reply(to, PollReply::ok()),
+            (Err(refusal), _) => reply(to, refusal.into()),
+        }
     }
 
     fn handle_peer_frame(&mut self, from: mesh::NodeId, frame: &bytes::Bytes, now: Instant, now_ms: u64) {

@@ -74,6 +74,12 @@ impl Laters {
         !self.sockets.is_empty() && self.sockets.contains_key(socket)
     }
 
+    /// Whether the next event of a waiting socket would be refused for lack of room.
+    pub(super) fn is_full(&self, socket: &ByteString) -> bool {
+        let is_full = |said: &Said| said.events.len() >= SAID_MAX || said.bytes >= SAID_BYTES_MAX;
+        self.sockets.get(socket).is_some_and(|said| is_full(said) || self.bytes >= BYTES_MAX)
+    }
+
     /// Keeps an event; gives back its ack if there is no room for it.
     fn push(&mut self, socket: &ByteString, args: &Args, ack: Option<Ack>) -> Result<(), Option<Ack>> {
         let Some(said) = self.sockets.get_mut(socket) else { return Err(ack) };

@@ -3,6 +3,8 @@
 //! Invariants: whoever is refused is told why by the answer he asked for, or by the close of his connection; a client that
 //! keeps to the limits notices nothing; relief comes in small steps, so that it never takes more than it must.
 
+mod pacing;
+
 use std::{
     cmp::Reverse,
     rc::Rc,
@@ -17,7 +19,7 @@ use protocol::{
 };
 
 use super::Gateway;
-use crate::{conduct::Verdict, handler::Refused, key::ConnKey, metrics::RejectReason, pressure::Level, wire::Line};
+use crate::{handler::Refused, key::ConnKey, metrics::RejectReason, pressure::Level, wire::Line};
 
 /// How often something is given up while memory is short.
 const RELIEVE_EVERY: Duration = Duration::from_millis(500);
@@ -44,14 +46,12 @@ impl Gateway {
         let second = self.second(now);
         let Some(connection) = self.connections.get_mut(key) else { return false };
         connection.heard = second;
-        let connected = connection.connecting_since.is_none();
-        let (reject, close) = match connection.conduct.heed(&self.settings.conduct, bytes, connected, now) {
-            Verdict::Handle => return true,
-            Verdict::Flood => (RejectReason::RateLimited, CloseReason::RateLimited),
-            Verdict::Unconnected => (RejectReason::ConnectBytes, CloseReason::RateLimited),
-        };
-        self.tally.rejected.push(reject);
-        self.close(key, close, now);
+        if connection.connecting_since.is_none() || connection.conduct.count_unconnected(&self.settings.conduct, bytes)
+        {
+            return true;
+        }
+        self.tally.rejected.push(RejectReason::ConnectBytes);
+        self.close(key, CloseReason::RateLimited, now);
         false
     }
 
@@ -92,15 +92,28 @@ impl Gateway {
     /// Notes whether attachments are missing after what just came.
     pub(super) fn note_assembly(&mut self, key: ConnKey, now: Instant) {
         let Some(connection) = self.connections.get_mut(key) else { return };
-        let incomplete = connection.decoder.is_assembling();
-        connection.conduct.set_incomplete(incomplete, &self.settings.conduct, now);
+        if connection.decoder.is_assembling() {
+            connection.conduct.expect_attachment(&self.settings.conduct, now);
+        } else {
+            connection.conduct.end_assembly();
+        }
     }
 
-    /// Whether the event that is complete now, a join or another, came too fast.
-    pub(super) fn is_too_fast(&mut self, key: ConnKey, joins: bool, now: Instant) -> bool {
-        let Some(connection) = self.connections.get_mut(key) else { return false };
-        let conduct = &mut connection.conduct;
-        conduct.is_over() || (joins && !conduct.may_join(&self.settings.conduct, now))
+    /// More of a long message has arrived, or the node is delaying the client's input: extends the deadlines of everything
+    /// that the client can only send afterwards.
+    pub(super) fn note_upload(&mut self, key: ConnKey, now: Instant) {
+        let Some(connection) = self.connections.get_mut(key) else { return };
+        connection.session.handle_upload_progress(now);
+        if connection.conduct.assemble_by().is_some() {
+            connection.conduct.expect_attachment(&self.settings.conduct, now);
+        }
+    }
+
+    /// More of a long WebSocket message has arrived. It does not count on a WebSocket that is only probing.
+    pub(crate) fn handle_websocket_progress(&mut self, key: ConnKey, now: Instant) {
+        if self.connections.get(key).is_some_and(|connection| !connection.polls()) {
+            self.note_upload(key, now);
+        }
     }
 
     /// Closes a connection whose message did not get on. Whether it was so.

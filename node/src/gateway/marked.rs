@@ -14,7 +14,7 @@ use protocol::{
 };
 use smallvec::SmallVec;
 
-use super::{Gateway, epochs::position, fanout::follow, turn::READ_BYTES_MAX};
+use super::{Gateway, epochs::position, fanout::follow};
 use crate::{
     context::Context,
     key::ConnKey,
@@ -96,7 +96,7 @@ impl Gateway {
             if let Err(error) = connection.send_frames(&frames) {
                 tracing::warn!(%error, "left out messages that their member could not have read");
             }
-            if connection.session.buffered_bytes() > queue_bytes + READ_BYTES_MAX {
+            if connection.polls_too_slowly(queue_bytes) {
                 self.broken.push((key, CloseReason::SlowConsumer));
             }
             if !std::mem::replace(&mut connection.dirty, true) {

@@ -4,6 +4,8 @@
 //! place (`forget`), which leaves its rooms, ends its WebSocket, frees its place and answers its poll. What the client's
 //! WebSocket says counts only while it is the connection's: of one that was told to close, nothing does.
 
+mod labels;
+
 use std::{cmp::Reverse, rc::Rc, time::Instant};
 
 use bytes::Bytes;
@@ -80,7 +82,10 @@ impl Gateway {
             }
             (Layer::SocketIo | Layer::EngineIo, _) => (Decoder::new(self.settings.decoder), None),
         };
-        let session = Session::new(self.settings.session.clone(), transport, &sid, now);
+        let mut session = Session::new(self.settings.session.clone(), transport, &sid, now);
+        if newcomer.long_responses {
+            session.allow_long_responses();
+        }
         let key = self.connections.insert(Connection {
             place: newcomer.place,
             address: newcomer.address,
@@ -234,6 +239,8 @@ impl Gateway {
                     self.count_upgrade();
                 }
                 Output::CloseWebSocket(code) => self.close_websocket(key, code, now),
+                // Input that arrived before the client left is still processed.
+                Output::Closed(reason) if is_clients_doing(reason) && connection.conduct.linger(reason, now) => {}
                 Output::Closed(reason) => return self.forget(key, reason, now),
             }
         }
@@ -276,16 +283,21 @@ impl Gateway {
 
     /// Ends a session from this side.
     pub(super) fn close(&mut self, key: ConnKey, reason: CloseReason, now: Instant) {
-        if let Some(connection) = self.connections.get_mut(key) {
-            // A polling session stays until its last poll. A deadline that has passed would fire again and again meanwhile.
-            connection.known_until = None;
-            connection.conduct.set_incomplete(false, &self.settings.conduct, now);
-            connection.session.close(reason, now);
-            self.drive(key, now);
+        let Some(connection) = self.connections.get_mut(key) else { return };
+        if let Some((first_reason, _)) = connection.conduct.lingers() {
+            return self.forget(key, first_reason, now);
         }
+        // A polling session stays until its last poll. A deadline that has passed would fire again and again meanwhile.
+        connection.known_until = None;
+        connection.conduct.end_assembly();
+        connection.session.close(reason, now);
+        self.end_backlog(key);
+        self.drive(key, now);
     }
 
-    fn forget(&mut self, key: ConnKey, reason: CloseReason, now: Instant) {
+    /// Removes a connection whose session has ended.
+    pub(super) fn forget(&mut self, key: ConnKey, reason: CloseReason, now: Instant) {
+        self.end_backlog(key);
         self.leave_everything(key, Departure::Closed(reason), now);
         let Some(mut connection) = self.connections.remove(key) else { return };
         self.sids.remove(&connection.sid);
@@ -318,9 +330,9 @@ impl Gateway {
     pub(super) fn arm(&mut self, key: ConnKey) {
         let patience = self.settings.config.socketio.connect_timeout;
         let Some(connection) = self.connections.get_mut(key) else { return };
-        let (connect_by, assembly) =
-            (connection.connecting_since.map(|since| since + patience), connection.conduct.assemble_by());
-        let due = [connection.session.poll_timeout(), connect_by, connection.known_until, assembly];
+        let connect_by = connection.connecting_since.map(|since| since + patience);
+        let (assembly, resume) = (connection.conduct.assemble_by(), connection.conduct.resume_at());
+        let due = [connection.session.poll_timeout(), connect_by, connection.known_until, assembly, resume];
         let Some(due) = due.into_iter().flatten().min() else { return };
         if connection.timer_at.is_none_or(|at| due < at) {
             connection.timer_at = Some(due);
@@ -346,44 +358,25 @@ impl Gateway {
                 connection.connecting_since = None;
                 self.tally.rejected.push(RejectReason::ConnectTimeout);
                 self.close(key, CloseReason::ConnectTimeout, now);
-            } else if !self.expire(key, now)
-                && !self.give_up_assembly(key, now)
-                && let Some(connection) = self.connections.get_mut(key)
-            {
-                connection.session.handle_timeout(now);
-                self.drive(key, now);
+            } else if !self.expire(key, now) {
+                self.resume_input(key, now);
+                if !self.give_up_assembly(key, now)
+                    && let Some(connection) = self.connections.get_mut(key)
+                {
+                    connection.session.handle_timeout(now);
+                    self.drive(key, now);
+                }
             }
         }
     }
 }
 
-impl From<Transport> for metrics::Transport {
-    fn from(transport: Transport) -> metrics::Transport {
-        match transport {
-            Transport::Polling => metrics::Transport::Polling,
-            Transport::WebSocket => metrics::Transport::WebSocket,
-        }
-    }
-}
-
-impl From<CloseReason> for metrics::CloseReason {
-    fn from(reason: CloseReason) -> metrics::CloseReason {
-        match reason {
-            CloseReason::TransportClose => metrics::CloseReason::TransportClose,
-            CloseReason::TransportError => metrics::CloseReason::TransportError,
-            CloseReason::PingTimeout => metrics::CloseReason::PingTimeout,
-            CloseReason::ParseError => metrics::CloseReason::ParseError,
-            CloseReason::ClientClose => metrics::CloseReason::ClientClose,
-            CloseReason::ServerClose => metrics::CloseReason::ServerClose,
-            CloseReason::SlowConsumer => metrics::CloseReason::SlowConsumer,
-            CloseReason::ConnectTimeout => metrics::CloseReason::ConnectTimeout,
-            CloseReason::Draining => metrics::CloseReason::Draining,
-            CloseReason::Rebalanced => metrics::CloseReason::Rebalanced,
-            CloseReason::RateLimited => metrics::CloseReason::RateLimited,
-            CloseReason::Unauthorized => metrics::CloseReason::Unauthorized,
-            CloseReason::Overloaded => metrics::CloseReason::Overloaded,
-        }
-    }
+/// Whether the client or its network ended the session, rather than this node.
+fn is_clients_doing(reason: CloseReason) -> bool {
+    matches!(
+        reason,
+        CloseReason::ClientClose | CloseReason::TransportClose | CloseReason::TransportError | CloseReason::PingTimeout
+    )
 }
 
 #[cfg(test)]

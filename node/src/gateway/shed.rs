@@ -49,7 +49,7 @@ impl Gateway {
             let Some(key) = self.shedding.order.pop() else { break };
             match self.connections.get_mut(key) {
                 Some(connection) if !connection.told => {
-                    if count < usize::MAX && self.open.contains_key(&key) {
+                    if count < usize::MAX && (self.open.contains_key(&key) || connection.conduct.has_backlog()) {
                         busy.push(key);
                         continue;
                     }

@@ -19,6 +19,7 @@ use super::{Asker, EVERYONE, Entry, Gateway, Pending, Question, limits::broken_l
 use crate::{
     admission::BARRED,
     clock,
+    conduct::Input,
     config::Recovery,
     connection::Socket,
     handler::{Ack, Admission, Code, Departure, Event, Identity, Layer, Refused},
@@ -36,14 +37,14 @@ impl Gateway {
             return;
         }
         if self.context.layer == Layer::EngineIo {
-            return self.exchange(key, message, now);
+            return self.submit(key, Input::Raw(message), now);
         }
         let Some(connection) = self.connections.get_mut(key) else { return };
         let decoded = connection.decoder.decode(message);
         match decoded {
             Ok(Some(packet)) => {
                 self.note_assembly(key, now);
-                self.handle_packet(key, packet, now);
+                self.submit(key, Input::Packet(packet), now);
             }
             Ok(None) => self.note_assembly(key, now),
             Err(error) => {
@@ -119,7 +120,7 @@ impl Gateway {
         let (identity, greeting) = match admission {
             Admission::Admit(identity) => (identity, None),
             Admission::Welcome(identity, greeting) => (identity, Some(greeting)),
-            Admission::Refuse(why) => return self.turn_away(asker, &why, now),
+            Admission::Refuse(why) => return self.turn_away(asker, auth.as_deref(), &why, now),
             Admission::Later(later) => {
                 self.laters.enter(&asker);
                 return self.await_later(asker, later, |gateway, asker, admission, now| {
@@ -145,11 +146,11 @@ impl Gateway {
     }
 
     /// The program does not let a client in.
-    fn turn_away(&mut self, asker: Asker, why: &Refused, now: Instant) {
+    fn turn_away(&mut self, asker: Asker, auth: Option<&str>, why: &Refused, now: Instant) {
         self.tally.rejected.push(why.code.reason());
         self.refuse_connect(asker.key, asker.namespace, why.connect_error());
         if let Some(connection) = self.connections.get(asker.key).filter(|_| !why.blameless) {
-            connection.place.fail(now);
+            connection.place.fail(auth, now);
         }
     }
 
@@ -299,11 +300,6 @@ impl Gateway {
         let Some(asker) = asker else { return self.refuse_packet(key, now) };
         let Ok(name) = args.event_name() else { return self.refuse_packet(key, now) };
         let ack = ack.map(|id| Ack::new(id, asker.socket.clone()));
-        let joins = name.strip_prefix(self.context.names.builtin_prefix()) == Some("join");
-        if self.is_too_fast(key, joins, now) {
-            let why = Refused::new(Code::RateLimited, "too many messages, bytes or joins a second");
-            return self.refuse(ack, &why);
-        }
         if self.laters.holds(&asker.socket) {
             return self.hold(&asker, args, ack);
         }

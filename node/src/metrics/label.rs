@@ -20,6 +20,13 @@ macro_rules! label {
         #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
         pub enum $name { $(#[doc = $doc] $variant),+ }
 
+        impl $name {
+            /// One sentence on what the value means.
+            pub fn description(self) -> &'static str {
+                match self { $($name::$variant => $doc),+ }
+            }
+        }
+
         impl Label for $name {
             const NAME: &'static str = $label;
             const ALL: &'static [Self] = &[$($name::$variant),+];
@@ -152,39 +159,39 @@ label! {
     /// Why something was refused.
     RejectReason as "reason" {
         Connections = "connections", "`limits.connections` is reached.";
-        Memory = "memory", "Memory is short.";
-        Descriptors = "descriptors", "Descriptors are short.";
+        Memory = "memory", "The process is close to `limits.memory_bytes`.";
+        Descriptors = "descriptors", "The process is close to its limit of open files (`ulimit -n`).";
         ConnectBytes = "connect_bytes", "More than `limits.connect_bytes` before a namespace was joined.";
         ConnectTimeout = "connect_timeout", "No namespace was joined within `socketio.connect_timeout`.";
         Attachments = "attachments", "A packet with more than `limits.attachments`.";
         JsonDepth = "json_depth", "A packet nested deeper than `limits.json_depth`.";
         Packets = "packets", "A POST with more than `limits.packets_per_poll`, or with something that a client may not send.";
         SlowConsumer = "slow_consumer", "A client too far behind: `limits.queue_bytes`, `limits.lag_timeout`.";
-        Assembly = "assembly", "The rest of a message did not come in time.";
+        Assembly = "assembly", "An incomplete message stalled for `limits.assembly_timeout`.";
         Fragments = "fragments", "A message in more pieces than `limits.fragments`.";
-        Body = "body", "The body of a request did not come in time.";
+        Body = "body", "A request body stalled for `limits.body_timeout`, or was slower than 1 KiB a second.";
         PerIp = "per_ip", "`limits.per_ip` is reached by an address.";
         PerIpRate = "per_ip_rate", "An address connects faster than `limits.per_ip_rate`.";
         FailedAuth = "failed_auth", "An address whose clients were not admitted more than `limits.failed_auth_per_minute` times.";
-        Tls = "tls", "No TLS handshake, or none in time, on a port that speaks TLS.";
-        ProxyProtocol = "proxy_protocol", "No PROXY protocol header where one must be, or one of somebody who may not send any.";
-        Headers = "headers", "HTTP headers too large or malformed.";
+        Tls = "tls", "A TLS handshake failed or exceeded `limits.tls_timeout`.";
+        ProxyProtocol = "proxy_protocol", "A header for `server.proxy_protocol` is missing, or its sender is not in `server.trusted_proxies`.";
+        Headers = "headers", "HTTP headers are malformed, or exceed `limits.header_bytes`, `limits.headers` or `limits.header_timeout`.";
         Payload = "payload", "Larger than `socketio.max_payload`.";
-        Origin = "origin", "The origin may not connect.";
-        Namespaces = "namespaces", "`limits.namespaces` is reached.";
+        Origin = "origin", "The origin is not in `server.allowed_origins`.";
+        Namespaces = "namespaces", "`limits.namespaces` or `namespace.max_names` is reached.";
         Rooms = "rooms", "`limits.rooms_per_socket` is reached.";
         BadRequest = "bad_request", "A built-in event with a wrong argument, or a name beyond `limits.name_bytes`.";
-        Unauthorized = "unauthorized", "Nobody is signed in, and would have to be.";
-        Forbidden = "forbidden", "It is not allowed.";
-        NotMember = "not_member", "Only members may do this.";
-        RateLimited = "rate_limited", "Too much at once.";
-        Overloaded = "overloaded", "A queue is full.";
-        StorageFull = "storage_full", "The store takes no more.";
-        NoQuorum = "no_quorum", "This side of a cut may not write.";
+        Unauthorized = "unauthorized", "The client has no valid credentials (`auth.jwt`, `auth.anonymous`).";
+        Forbidden = "forbidden", "An `allow_*` rule of the namespace, the token or the handler forbids it.";
+        NotMember = "not_member", "An `allow_*` rule of the namespace allows it to members only.";
+        RateLimited = "rate_limited", "A connection closed with messages still delayed by `limits.messages_per_second`, `limits.bytes_per_second` or `limits.joins_per_second`, or too many requests were waiting.";
+        Overloaded = "overloaded", "An internal queue is full, or the process is close to `limits.memory_bytes`.";
+        StorageFull = "storage_full", "The disk or `store.max_bytes` is full.";
+        NoQuorum = "no_quorum", "This side of a partition is read-only (`cluster.minority`).";
         Timeout = "timeout", "No answer from the owner in time.";
-        Backend = "backend_error", "The backend did not answer as it should.";
+        Backend = "backend_error", "The hook at `backend.url` failed or exceeded `backend.timeout`.";
         Program = "program", "The embedding program, for reasons of its own.";
-        Unhandled = "unhandled_event", "An event that nobody handles.";
+        Unhandled = "unhandled_event", "No handler, hook (`backend.hooks`) or relay handles the event.";
         Draining = "draining", "This node stops.";
     }
 }
@@ -294,9 +301,9 @@ label! {
 label! {
     /// Why an event was given up.
     DropReason as "reason" {
-        Volatile = "volatile", "A volatile event met a busy connection.";
+        Volatile = "volatile", "A volatile event was skipped for a client that is behind by half of `limits.queue_bytes`.";
         Unreached = "unreached", "A volatile event for a node to which there is no link, or no room to spare in its lane.";
-        SlowConsumer = "slow_consumer", "Its connection was closed for lagging.";
+        SlowConsumer = "slow_consumer", "A connection was closed because it fell behind by more than `limits.queue_bytes`.";
         Mailbox = "mailbox", "The mailbox of a thread is full.";
         Mesh = "mesh", "The lane to a node is full or gone.";
         Store = "store", "The store's queue is full.";

@@ -6,24 +6,27 @@
 //! - own bytes wait in as few segments as their place between those of rooms allows: however small an answer is, it costs its
 //!   bytes;
 //! - rooms and own answers are bounded apart: a large answer over a slow line is no reason to cut anybody off;
-//! - neither is a burst: whoever is beyond `limits.queue_bytes` is kept while it catches up, as far as [`behind_max`].
+//! - neither is a burst: whoever is beyond `limits.queue_bytes` is kept while it catches up, as far as [`behind_max`];
+//! - both bounds grow with the size of what is queued, so that a few large messages never cut off a client that reads them.
 
 use std::collections::VecDeque;
 
 use bytes::{Buf, Bytes, BytesMut};
-use protocol::engine::frame::next_frame;
+use protocol::engine::{burst_allowance, frame::next_frame};
 
 use crate::room::{Rooms, StreamId};
 
 /// Answers that may wait for one connection: two of the largest histories, or `limits.queue_bytes` if that is more.
 const OWN_BYTES_MAX: usize = 8 * 1024 * 1024;
-/// What a burst may put a connection behind beyond `limits.queue_bytes`: a few of the largest messages.
+/// This many frames of the size of the largest one may wait in addition.
+const OWN_LARGE_FRAMES: usize = 4;
+/// What a burst of small messages may put a connection behind beyond `limits.queue_bytes`.
 const BURST_BYTES: usize = 4 * 1024 * 1024;
 /// Looks in a row, a second apart, at which a connection may be beyond `limits.queue_bytes` without having gained: a lost packet or
 /// a change of the radio cell is over by then.
 const STRIKES_MAX: u8 = 5;
 
-/// What no connection is ever behind in rooms where `limits.queue_bytes` is this, and so what their logs have to keep.
+/// How far a connection may be behind its rooms, and so what their logs keep, apart from the allowance for large messages.
 pub(crate) fn behind_max(queue_bytes: usize) -> usize {
     queue_bytes + BURST_BYTES
 }
@@ -47,6 +50,10 @@ pub(super) struct Lag {
     room_bytes: usize,
     /// Bytes of those that only this connection gets.
     own_bytes: usize,
+    /// The most bytes that a room added at once.
+    largest_turn: usize,
+    /// The largest frame among its own bytes.
+    largest_own: usize,
     /// The first so many bytes are the rest of a frame whose beginning has left.
     open: usize,
     /// What waited at the last look.
@@ -72,8 +79,9 @@ impl Lag {
 
     /// Whether it is too much even for a moment. Tiny messages of rooms that take turns cost more in segments than in bytes.
     pub(super) fn is_over(&self, queue_bytes: usize) -> bool {
-        self.room_bytes + self.segments.len() * size_of::<Segment>() > behind_max(queue_bytes)
-            || self.own_bytes > OWN_BYTES_MAX.max(queue_bytes)
+        self.room_bytes + self.segments.len() * size_of::<Segment>()
+            > behind_max(queue_bytes) + burst_allowance(self.largest_turn)
+            || self.own_bytes > OWN_BYTES_MAX.max(queue_bytes) + OWN_LARGE_FRAMES * self.largest_own
     }
 
     /// To be asked once a second: whether it has been beyond `queue_bytes` for too long without catching up.
@@ -84,8 +92,14 @@ impl Lag {
         self.strikes > STRIKES_MAX
     }
 
-    /// Adds bytes that only this connection gets.
-    pub(super) fn push_own(&mut self, bytes: &[u8]) {
+    /// Adds frames that only this connection gets, except for the first `written` bytes.
+    pub(super) fn push_own(&mut self, frames: &[u8], written: usize) {
+        let mut rest = frames;
+        while let Ok(Some((_, _, length))) = next_frame(rest) {
+            self.largest_own = self.largest_own.max(length);
+            rest = &rest[length..];
+        }
+        let bytes = &frames[written..];
         self.own_bytes += bytes.len();
         if let Some(Segment::Own(last)) = self.segments.back_mut() {
             return last.extend_from_slice(bytes);
@@ -96,12 +110,14 @@ impl Lag {
     /// Adds what a room said and no log has.
     pub(super) fn push_shared(&mut self, bytes: Bytes) {
         self.room_bytes += bytes.len();
+        self.largest_turn = self.largest_turn.max(bytes.len());
         self.segments.push_back(Segment::Shared(bytes));
     }
 
     /// Adds so many bytes of a room's log; whether that made a new cursor.
     pub(super) fn push_room(&mut self, stream: StreamId, from: u64, bytes: usize) -> bool {
         self.room_bytes += bytes;
+        self.largest_turn = self.largest_turn.max(bytes);
         let to = from + bytes as u64;
         if let Some(Segment::Room { stream: last, to: end, .. }) = self.segments.back_mut()
             && (*last, *end) == (stream, from)
@@ -179,14 +195,14 @@ mod tests {
 
     fn behind(bytes: usize) -> Lag {
         let mut lag = Lag::default();
-        lag.push_shared(vec![0; bytes].into());
+        vec![0; bytes].chunks(60_000).for_each(|turn| lag.push_shared(Bytes::copy_from_slice(turn)));
         lag
     }
 
     #[test]
     fn many_small_answers_wait_in_one_segment() {
         let mut lag = Lag::default();
-        (0..1_000).for_each(|_| lag.push_own(&[0x8a, 0]));
+        (0..1_000).for_each(|_| lag.push_own(&[0x8a, 0], 0));
         assert_eq!((lag.segments.len(), lag.bytes()), (1, 2_000));
     }
 
@@ -203,13 +219,32 @@ mod tests {
     #[test]
     fn within_the_limit_nobody_has_to_gain_and_answers_do_not_count() {
         let mut lag = behind(QUEUE);
-        lag.push_own(&[0; 10 * QUEUE]);
+        lag.push_own(&[0; 10 * QUEUE], 0);
         assert!((0..20).all(|_| !lag.stays_behind(QUEUE)));
     }
 
     #[test]
+    fn the_bounds_grow_with_the_size_of_the_messages() {
+        for (size, in_rooms, own) in [(1_000_000, 20, 12), (20_000_000, 4, 4)] {
+            let mut frame = Vec::new();
+            protocol::engine::frame::put_text(&mut frame, &[&vec![b'x'; size]]);
+            let frame = Bytes::from(frame);
+            let fitting = |push: &dyn Fn(&mut Lag)| {
+                let mut lag = Lag::default();
+                let fits = |_: &usize| {
+                    push(&mut lag);
+                    !lag.is_over(QUEUE)
+                };
+                (0..100).take_while(fits).count()
+            };
+            assert_eq!(fitting(&|lag| lag.push_shared(frame.clone())), in_rooms);
+            assert_eq!(fitting(&|lag| lag.push_own(&frame, 0)), own);
+        }
+    }
+
+    #[test]
     fn a_burst_has_a_bound_in_which_its_bookkeeping_counts() {
-        assert!(!behind(BURST_BYTES).is_over(QUEUE) && behind(BURST_BYTES + QUEUE).is_over(QUEUE));
+        assert!(!behind(BURST_BYTES - 10 * QUEUE).is_over(QUEUE) && behind(BURST_BYTES + QUEUE).is_over(QUEUE));
         let mut lag = Lag::default();
         (0..BURST_BYTES / 16).for_each(|_| lag.push_shared(Bytes::from_static(b"x")));
         assert!(lag.is_over(QUEUE));

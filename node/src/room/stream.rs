@@ -14,7 +14,7 @@ use bytes::Bytes;
 use bytestring::ByteString;
 use indexmap::{IndexMap, map::Entry};
 use mesh::slot::Stamp;
-use protocol::socketio::Parser;
+use protocol::{engine::burst_allowance, socketio::Parser};
 use serde::{Deserialize, Serialize};
 
 use super::RoomId;
@@ -143,6 +143,8 @@ pub(crate) struct Stream {
     /// Frames that no member was given yet.
     frames: u64,
     pub(super) cursors: usize,
+    /// The most bytes that members were given at once since the log last had no cursor.
+    largest_turn: u64,
     /// It waits to be served.
     queued: bool,
 }
@@ -217,6 +219,7 @@ impl Stream {
 
     /// Lends its log for members to be served from, and how many deliveries nobody has counted yet.
     pub(super) fn lend(&mut self) -> (Log, u64) {
+        self.largest_turn = self.waits_with().max(if self.cursors == 0 { 0 } else { self.largest_turn });
         (std::mem::take(&mut self.log), std::mem::take(&mut self.frames) * self.members.len() as u64)
     }
 
@@ -246,8 +249,10 @@ impl Stream {
         self.cursors += new_cursors;
     }
 
-    /// Begins the next round, and forgets what nobody needs; a cursor further behind than `log_bytes_max` may lose its bytes.
+    /// Begins the next round, and forgets what nobody needs; a cursor further behind than `log_bytes_max`, plus the
+    /// allowance for large messages, may lose its bytes.
     pub(super) fn end_round(&mut self, log_bytes_max: usize) {
+        let log_bytes_max = log_bytes_max + burst_allowance(usize::try_from(self.largest_turn).unwrap_or(0));
         let end = self.log.end();
         self.given = self.members.values().copied().min().unwrap_or(end);
         self.backwards ^= self.given == end;

@@ -19,7 +19,7 @@ use tokio::{
     time::{Instant, timeout_at},
 };
 
-use super::{PollReply, RATE_MIN, beyond};
+use super::{PollReply, RATE_MIN, beyond, must_shed_upload};
 use crate::{clock, context::Context, forward::edge, message::Message, metrics::RejectReason, shard::Shard};
 
 /// Where a session lives.
@@ -34,6 +34,9 @@ pub(crate) enum Home {
 /// A body that comes more slowly than `RATE_MIN` is given up early: so much time it has whatever comes, and then what it
 /// earns.
 const BODY_GRACE: Duration = Duration::from_secs(5);
+
+/// The shortest interval at which a session is notified of a body's progress.
+const PROGRESS_EVERY: Duration = Duration::from_millis(50);
 
 /// Answers one polling request of the session `sid`.
 pub(crate) async fn serve(shard: &Rc<Shard>, home: Home, sid: Sid, request: Request<Incoming>) -> PollReply {
@@ -66,7 +69,7 @@ pub(crate) async fn post(shard: &Rc<Shard>, at: u8, sid: Sid, body: impl Source)
         Err(_) => return Refusal::UNKNOWN_SID.into(),
     };
     let context = shard.context();
-    let body = match read_body(body, max, context.settings().config.limits.body_timeout).await {
+    let body = match read_body(body, max, context, || shard.tell(at, Message::PostProgress { sid })).await {
         Ok(body) => body,
         Err(why) => return why.answer(context),
     };
@@ -165,6 +168,8 @@ pub(crate) enum NoBody {
     Beyond(usize),
     /// It came too slowly.
     Late,
+    /// It is large, and memory is short.
+    Memory,
 }
 
 impl NoBody {
@@ -180,6 +185,10 @@ impl NoBody {
                 context.metrics.rejected.of(RejectReason::Body).inc();
                 PollReply::timed_out()
             }
+            NoBody::Memory => {
+                context.metrics.rejected.of(RejectReason::Memory).inc();
+                PollReply::busy("this node is short of memory\n")
+            }
         }
     }
 }
@@ -194,7 +203,7 @@ pub(crate) struct Paced<S> {
 }
 
 impl<S: Source> Paced<S> {
-    /// A body of at most `max` bytes that takes at most `patience`.
+    /// A body of at most `max` bytes that never pauses for longer than `patience`.
     ///
     /// # Errors
     /// It says that it is larger.
@@ -207,9 +216,9 @@ impl<S: Source> Paced<S> {
 
     /// The next piece; `None` at the end.
     pub(crate) async fn next(&mut self) -> Result<Option<Bytes>, NoBody> {
-        #[expect(clippy::cast_precision_loss, reason = "a body has a few megabytes")]
+        #[expect(clippy::cast_precision_loss, reason = "a body has far fewer than 2^52 bytes")]
         let earned = BODY_GRACE + Duration::from_secs_f64(self.came as f64 / RATE_MIN);
-        let by = self.start + earned.min(self.patience);
+        let by = (self.start + earned).min(Instant::from_std(clock::now()) + self.patience);
         let piece = timeout_at(by, self.source.next()).await.map_err(|_| NoBody::Late)?;
         let piece = piece.transpose().map_err(|Broken| NoBody::Broken)?;
         self.came += piece.as_ref().map_or(0, Bytes::len);
@@ -217,12 +226,25 @@ impl<S: Source> Paced<S> {
     }
 }
 
-/// A whole body.
-async fn read_body(source: impl Source, max: usize, patience: Duration) -> Result<Bytes, NoBody> {
-    let mut body = Paced::new(source, max, patience)?;
-    let mut whole = BytesMut::new();
+/// Reads a whole body, and calls `on_progress` now and then while it arrives.
+async fn read_body(
+    source: impl Source,
+    max: usize,
+    context: &Context,
+    on_progress: impl Fn(),
+) -> Result<Bytes, NoBody> {
+    let mut body = Paced::new(source, max, context.settings().config.limits.body_timeout)?;
+    let (mut whole, mut reported) = (BytesMut::new(), clock::now());
     while let Some(piece) = body.next().await? {
         whole.extend_from_slice(&piece);
+        if must_shed_upload(whole.len(), context) {
+            return Err(NoBody::Memory);
+        }
+        let now = clock::now();
+        if now.saturating_duration_since(reported) >= PROGRESS_EVERY {
+            reported = now;
+            on_progress();
+        }
     }
     Ok(whole.freeze())
 }

@@ -33,11 +33,14 @@ use tokio_tungstenite::tungstenite::{
     protocol::{Role, WebSocketConfig, WebSocketContext},
 };
 
-use super::{RATE_MIN, backlog::Backlog, beyond, frames::Frames};
+use super::{RATE_MIN, backlog::Backlog, beyond, frames::Frames, must_shed_upload};
 use crate::{clock, key::ConnKey, metrics::RejectReason, shard::Shard, wire::Line};
 
 /// What a parser takes at once, at least; larger messages grow it while they are read.
 const PARSE_BYTES: usize = 1_000;
+
+/// Each this many bytes allow one fragment beyond `limits.fragments`: browsers and libraries split large messages by size.
+const BYTES_PER_FRAGMENT: usize = 4_096;
 
 /// How long a peer may take to close its side after ours. Closing at once would make its kernel throw away our last words
 /// if something of it was still under way.
@@ -91,6 +94,14 @@ impl Inbound {
         if line.has_ended() {
             return Poll::Ready(ControlFlow::Break(None));
         }
+        if line.is_paused(cx.waker()) {
+            // The delay is the node's own, so it counts neither as a stalled message nor as overload.
+            self.backlog.clear();
+            if let Some(parser) = &mut self.incomplete {
+                parser.deadline = None;
+            }
+            return end.poll(cx).map(|()| ControlFlow::Break(None));
+        }
         match line.tcp().poll_read_ready(cx) {
             Poll::Ready(Ok(())) => Poll::Ready(self.read(line)),
             Poll::Ready(Err(_)) => Poll::Ready(ControlFlow::Break(Some((false, None)))),
@@ -108,8 +119,13 @@ impl Inbound {
             Ok(0) => ControlFlow::Break(Some((false, None))),
             Ok(read) => {
                 let left = read == scratch.len() || line.tcp().has_ciphertext();
-                let late = self.backlog.note(left, clock::now);
-                self.parse(line, &scratch[..read], late)
+                let late = self.backlog.note(left, clock::now) && !shard.context().settings().conduct.paces_messages();
+                let heard = self.parse(line, &scratch[..read], late);
+                // The time that one large message takes to arrive is no backlog.
+                if self.incomplete.as_ref().is_some_and(|parser| parser.pending > scratch.len()) {
+                    self.backlog.clear();
+                }
+                heard
             }
             Err(error) if error.kind() == io::ErrorKind::WouldBlock => {
                 self.backlog.clear();
@@ -136,9 +152,18 @@ impl Inbound {
             return ControlFlow::Continue(());
         }
         let Inbound { shard, key, incomplete, .. } = self;
+        if incomplete.is_some() {
+            shard.note_progress(*key, clock::now());
+        }
         let mut parser = incomplete.take().unwrap_or_else(|| Box::new(Parser::new(bytes.len())));
         parser.frames.pass(bytes);
-        let fragments = parser.frames.most_fragments();
+        parser.received = parser.received.saturating_add(bytes.len());
+        parser.pending += bytes.len();
+        if must_shed_upload(parser.pending, shard.context()) {
+            shard.context().metrics.rejected.of(RejectReason::Memory).inc();
+            return ControlFlow::Break(Some((false, Some(1013))));
+        }
+        let fragments = parser.frames.most_fragments().saturating_sub(parser.received / BYTES_PER_FRAGMENT);
         if fragments > 1 && fragments > shard.context().settings().config.limits.fragments {
             return self.give_up(RejectReason::Fragments);
         }
@@ -152,7 +177,7 @@ impl Inbound {
                     shard.hear(bytes, late, |gateway| {
                         gateway.handle_websocket_message(*key, line, message, clock::now());
                     });
-                    parser.deadline = None;
+                    (parser.deadline, parser.pending) = (None, 0);
                     parser.allow(shard.message_max(*key));
                 }
                 Ok(None) if parser.frames.is_at_rest() => return ControlFlow::Continue(()),
@@ -179,6 +204,10 @@ struct Parser {
     frames: Frames,
     /// Bytes that a message may have.
     max: usize,
+    /// Bytes passed to this parser.
+    received: usize,
+    /// Bytes of the reads since the last complete message.
+    pending: usize,
     /// When the message must be complete.
     deadline: Option<Pin<Box<Sleep>>>,
 }
@@ -192,7 +221,7 @@ impl Parser {
         // Only pongs and the echo of a close are written, each at once.
         config.max_write_buffer_size = 4 * 1024;
         let context = WebSocketContext::new(Role::Server, Some(config));
-        Parser { context, frames: Frames::default(), max: 0, deadline: None }
+        Parser { context, frames: Frames::default(), max: 0, received: 0, pending: 0, deadline: None }
     }
 
     /// From now on a message may have so many bytes.

@@ -22,7 +22,7 @@ const HEADER_MAX: usize = 14;
 const CLOSE_REASON_MAX: usize = 123;
 
 /// The largest payload `next_frame` waits for; whoever announces more is not a server of ours.
-pub const FRAME_MAX: usize = 16 << 20;
+pub const FRAME_MAX: usize = 1 << 30;
 
 /// What a frame is. Fragments are refused instead of being listed: no server that we read from makes any.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -130,6 +130,17 @@ impl Packet {
     }
 }
 
+/// Bytes that a send queue may hold beyond its usual limit when `largest` is the largest piece in it.
+///
+/// A limit that suits small messages would cut off a fast client after a few large ones. The allowance is 16 such pieces,
+/// falling to three as they approach the largest `max_payload`, and nothing for pieces below 64 KiB.
+pub fn burst_allowance(largest: usize) -> usize {
+    if largest < 64 << 10 {
+        return 0;
+    }
+    largest.saturating_mul(16).min(largest.saturating_mul(3).saturating_add(16 << 20))
+}
+
 /// Length of padded standard base64.
 fn base64_len(bytes: usize) -> usize {
     bytes.div_ceil(3) * 4

@@ -93,9 +93,10 @@ fn what_waits_is_bounded_for_each_socket() {
     let sid = world.connect();
     let long = format!("42[\"echo\",\"{}\"]", "x".repeat(200 * 1024));
     world.post(&sid, &format!("42[\"later\"]\x1e{long}\x1e{long}\x1e421[\"echo\"]"));
-    assert!(world.poll(&sid).unwrap().contains("\"code\":\"rate_limited\""));
     assert!(world.gateway.laters.bytes() < 450 * 1024);
     world.say(Some("go on"));
     assert_eq!(world.handler.calls().len(), 3);
     assert_eq!(world.gateway.laters.bytes(), 0);
+    world.gateway.turn(crate::clock::now() + std::time::Duration::from_millis(100));
+    assert_eq!(world.handler.calls().len(), 1, "the event that did not fit was delayed, not refused");
 }

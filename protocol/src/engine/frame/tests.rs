@@ -63,7 +63,7 @@ fn what_no_server_of_ours_writes_is_refused() {
         (&[0x83, 0], FrameError::Unexpected { first: 0x83 }),
         (&[0x81, 0x80, 0, 0, 0, 0], FrameError::Masked),
         (&[0x82, 127, 0xFF, 0xFF, 0xFF, 0xFF, 0xFF, 0xFF, 0xFF, 0xFF], FrameError::TooLarge),
-        (&[0x82, 127, 0, 0, 0, 0, 1, 0, 0, 1], FrameError::TooLarge),
+        (&[0x82, 127, 0, 0, 0, 0, 0x40, 0, 0, 1], FrameError::TooLarge),
     ];
     for (bytes, error) in cases {
         assert_eq!(next_frame(bytes), Err(error), "{bytes:?}");

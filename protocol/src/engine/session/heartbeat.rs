@@ -2,11 +2,14 @@
 //!
 //! Invariants: at most one ping is unanswered; the next one is due a whole interval after the answer; a pong that
 //! nobody asked for changes nothing, so a client cannot keep itself alive by talking without listening.
+//! The exception is a long upload, which delays the pong behind it: the ping is repeated while the upload progresses.
 
 use std::time::{Duration, Instant};
 
-use super::{Session, SessionConfig};
-use crate::engine::Revision;
+use bytestring::ByteString;
+
+use super::{CloseReason, Session, SessionConfig};
+use crate::engine::{Packet, Revision};
 
 #[derive(Clone, Copy)]
 pub(super) enum Heartbeat {
@@ -19,7 +22,7 @@ pub(super) enum Heartbeat {
 }
 
 /// What is due now.
-pub(super) enum Beat {
+enum Beat {
     Nothing,
     Ping,
     Dead,
@@ -52,7 +55,7 @@ impl Heartbeat {
     }
 
     /// A late timer gives the client its whole time to answer: the deadline counts from the ping as it was sent.
-    pub(super) fn handle_timeout(&mut self, now: Instant, timeout: Duration) -> Beat {
+    fn handle_timeout(&mut self, now: Instant, timeout: Duration) -> Beat {
         match self {
             Heartbeat::Resting(due) if *due <= now => {
                 *self = Heartbeat::Waiting(now + timeout);
@@ -71,6 +74,31 @@ impl Heartbeat {
 }
 
 impl Session {
+    /// Part of a long message arrived, or the driver is delaying the client's input. The client's pong and its upgrade packet
+    /// wait behind that input, so their deadlines are extended.
+    pub fn handle_upload_progress(&mut self, now: Instant) {
+        self.uploading = true;
+        if let Some(candidate) = &mut self.candidate {
+            candidate.extend(now + self.config.upgrade_timeout);
+        }
+    }
+
+    /// Sends a ping or closes the session, if either is due.
+    pub(super) fn run_heartbeat(&mut self, now: Instant) {
+        let timeout = self.config.ping_timeout;
+        match self.heartbeat.handle_timeout(now, timeout) {
+            Beat::Nothing => return,
+            Beat::Dead if !self.uploading => return self.finish(CloseReason::PingTimeout),
+            Beat::Dead if self.revision == Revision::V3 => self.heartbeat = Heartbeat::Listening(now + timeout),
+            // The repeated ping also keeps the client's own timer from expiring.
+            Beat::Ping | Beat::Dead => {
+                self.heartbeat = Heartbeat::Waiting(now + timeout);
+                self.emit(Packet::Ping(ByteString::new()));
+            }
+        }
+        self.uploading = false;
+    }
+
     /// When the ping went out that its client has not answered; `None` if there is none.
     pub fn pinged_at(&self) -> Option<Instant> {
         match &self.heartbeat {

@@ -28,16 +28,16 @@ pub use self::{
     upgrade::UpgradeRefused,
 };
 use self::{
-    heartbeat::{Beat, Heartbeat},
+    heartbeat::Heartbeat,
     polling::Polling,
     upgrade::{Candidate, Step},
 };
 use super::{Message, Packet, Revision, payload::Limits};
 use crate::sid::Sid;
 
-/// What waits for a poll at most, before the message that crosses it. The driver's own limit is lower and should act
-/// first; a session that gets here all the same is closed as a slow consumer.
-const BUFFERED_BYTES_MAX: usize = 4 << 20;
+/// Bytes that may wait for a poll, in addition to the burst allowance and the message that crosses the limit. Beyond them the
+/// session is closed as a slow consumer.
+const BUFFERED_BYTES_MAX: usize = 8 << 20;
 
 enum Phase {
     Open,
@@ -54,6 +54,8 @@ pub struct Session {
     transport: Transport,
     candidate: Option<Candidate>,
     heartbeat: Heartbeat,
+    /// An upload has progressed since the last ping.
+    uploading: bool,
     polling: Polling,
     outputs: VecDeque<Output>,
 }
@@ -72,6 +74,7 @@ impl Session {
             transport,
             candidate: None,
             heartbeat,
+            uploading: false,
             polling: Polling::default(),
             outputs: VecDeque::new(),
         };
@@ -188,11 +191,7 @@ impl Session {
             self.drop_candidate();
         }
         self.release_poll_for_candidate(now);
-        match self.heartbeat.handle_timeout(now, self.config.ping_timeout) {
-            Beat::Nothing => {}
-            Beat::Ping => self.emit(Packet::Ping(ByteString::new())),
-            Beat::Dead => self.finish(CloseReason::PingTimeout),
-        }
+        self.run_heartbeat(now);
     }
 
     /// When `handle_timeout` is due next; `None` once closed.
@@ -258,7 +257,7 @@ impl Session {
     /// What the driver has to do next.
     pub fn poll_output(&mut self) -> Option<Output> {
         if self.outputs.is_empty()
-            && let Some(body) = self.polling.take_answer(self.revision)
+            && let Some(body) = self.polling.take_answer(self.revision, self.config.max_payload)
         {
             if let Phase::Closing(reason, _) = self.phase
                 && self.polling.is_empty()
@@ -344,7 +343,7 @@ impl Session {
 
     /// Sends what a client can have without end, and so only as long as it fetches it.
     fn emit_bounded(&mut self, packet: Packet) {
-        if self.polling.memory() > BUFFERED_BYTES_MAX {
+        if self.is_buffered_beyond(BUFFERED_BYTES_MAX) {
             self.finish(CloseReason::SlowConsumer);
         } else {
             self.emit(packet);

@@ -8,12 +8,23 @@ use std::{collections::VecDeque, time::Instant};
 use bytestring::ByteString;
 
 use super::{CloseReason, Output, Session};
-use crate::engine::{Packet, Revision};
+use crate::engine::{Packet, Revision, burst_allowance};
 
 /// python-engineio refuses an answer of more than 16 packets; what is left goes out by the next poll.
 const PACKETS_PER_ANSWER: usize = 16;
 
 impl Session {
+    /// Lets a response hold more than 16 packets, up to `max_payload` bytes. Otherwise a client receives at most 16 packets per
+    /// round trip, and cannot keep up with a busy room. Call it only for clients that are known to accept such responses.
+    pub fn allow_long_responses(&mut self) {
+        self.polling.long_responses = true;
+    }
+
+    /// Whether more than `limit` bytes, plus the allowance for a burst of large messages, wait for a poll.
+    pub fn is_buffered_beyond(&self, limit: usize) -> bool {
+        self.polling.memory() > limit.saturating_add(burst_allowance(self.polling.largest))
+    }
+
     /// The client gave up its open poll: what the answer would have held is lost, so the session is closed.
     pub fn handle_get_aborted(&mut self, _now: Instant) {
         if std::mem::take(&mut self.polling.get_open) {
@@ -40,13 +51,18 @@ impl Session {
 pub(super) struct Polling {
     buffer: VecDeque<Packet>,
     bytes: usize,
+    /// The largest packet since the buffer was last empty.
+    largest: usize,
+    long_responses: bool,
     pub(super) get_open: bool,
     pub(super) post_open: bool,
 }
 
 impl Polling {
     pub(super) fn push(&mut self, packet: Packet) {
-        self.bytes += packet.encoded_len();
+        let length = packet.encoded_len();
+        self.largest = if self.buffer.is_empty() { length } else { self.largest.max(length) };
+        self.bytes += length;
         self.buffer.push_back(packet);
     }
 
@@ -65,15 +81,20 @@ impl Polling {
     }
 
     /// The answer to the open poll, if there is one and something to say.
-    pub(super) fn take_answer(&mut self, revision: Revision) -> Option<ByteString> {
+    pub(super) fn take_answer(&mut self, revision: Revision, max_bytes: usize) -> Option<ByteString> {
         if !self.get_open || self.buffer.is_empty() {
             return None;
         }
         self.get_open = false;
         // The close packet gets a response of its own. The JavaScript client handles it at once but dispatches events a
         // tick later: it would buffer them without advancing its offset, and receive them again on recovery.
-        let before_close = self.buffer.iter().take(PACKETS_PER_ANSWER).take_while(|packet| **packet != Packet::Close);
-        let count = before_close.count().max(1);
+        let before_close = self.buffer.iter().take_while(|packet| **packet != Packet::Close);
+        let mut bytes = 0;
+        let fitting = before_close.enumerate().take_while(|(index, packet)| {
+            bytes += packet.encoded_len() + 1;
+            *index < PACKETS_PER_ANSWER || (self.long_responses && bytes <= max_bytes)
+        });
+        let count = fitting.count().max(1);
         let body = revision.encode_body(self.buffer.iter().take(count));
         self.bytes -= self.buffer.drain(..count).map(|packet| packet.encoded_len()).sum::<usize>();
         Some(body)

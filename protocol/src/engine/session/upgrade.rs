@@ -59,6 +59,11 @@ impl Candidate {
         self.release_at.is_some()
     }
 
+    /// Moves the deadline of the upgrade to `deadline`, if that is later.
+    pub(super) fn extend(&mut self, deadline: Instant) {
+        self.deadline = self.deadline.max(deadline);
+    }
+
     pub(super) fn is_late(&self, now: Instant) -> bool {
         self.deadline <= now
     }

@@ -155,3 +155,27 @@ fn an_early_timer_does_nothing() {
     assert_eq!(rig.outputs(), []);
     assert_eq!(rig.session.poll_timeout(), due);
 }
+
+#[test]
+fn the_ping_is_repeated_while_an_upload_progresses() {
+    let mut rig = Rig::websocket();
+    rig.pass(300);
+    for _ in 0..5 {
+        assert_eq!(rig.outputs(), [Output::WebSocket(Packet::Ping(ByteString::new()))]);
+        rig.session.handle_upload_progress(rig.now);
+        rig.pass(200);
+    }
+    rig.pass(200);
+    assert_eq!(rig.outputs().last(), Some(&Output::Closed(CloseReason::PingTimeout)));
+}
+
+#[test]
+fn an_upgrade_waits_for_an_upload_that_progresses() {
+    let mut rig = Rig::probing();
+    for _ in 0..150 {
+        rig.session.handle_upload_progress(rig.now);
+        rig.pass(100);
+    }
+    rig.ws("5");
+    assert_eq!(rig.outputs().first(), Some(&Output::Upgraded));
+}

@@ -76,6 +76,18 @@ fn an_answer_holds_no_more_packets_than_python_clients_accept() {
 }
 
 #[test]
+fn long_responses_are_bounded_by_bytes() {
+    let mut rig = Rig::polling();
+    rig.session.allow_long_responses();
+    (0..150).for_each(|_| rig.session.send(text("12345678")));
+    for expected in [100, 50] {
+        rig.get();
+        let [Output::PollAnswer(body)] = &rig.outputs()[..] else { panic!("one answer for one poll") };
+        assert_eq!(body.split('\x1e').count(), expected);
+    }
+}
+
+#[test]
 fn a_post_delivers_its_messages_in_order() {
     let mut rig = Rig::polling();
     assert_eq!(rig.post("4a\x1ebAQID\x1e4b"), Ok(()));
@@ -163,6 +175,8 @@ fn packets_without_meaning_from_a_client_are_ignored() {
 fn a_client_that_never_polls_is_closed_when_its_buffer_overflows() {
     let mut rig = Rig::polling();
     let chunk = "x".repeat(1 << 20);
+    (0..20).for_each(|_| rig.session.send(text(&chunk)));
+    assert!(!rig.session.is_closed(), "a burst of large messages has an allowance");
     (0..6).for_each(|_| rig.session.send(text(&chunk)));
     assert_eq!(rig.outputs(), [Output::Closed(CloseReason::SlowConsumer)]);
     assert_eq!(rig.session.buffered_bytes(), 0, "and its memory is free");
@@ -175,7 +189,7 @@ fn a_buffer_of_the_smallest_messages_overflows_long_before_their_bytes_would() {
         rig.session.send(text(""));
         !rig.session.is_closed()
     });
-    assert!(sent.count() < (4 << 20) / 32, "each took more room than it counted");
+    assert!(sent.count() < BUFFERED_BYTES_MAX / 32, "each took more room than it counted");
     assert_eq!(rig.outputs(), [Output::Closed(CloseReason::SlowConsumer)]);
 }
 
