@@ -10,6 +10,7 @@ mod bench;
 mod chaos;
 mod clock;
 mod counts;
+mod default_limits;
 mod docs;
 mod fuzz;
 mod idle;
@@ -68,6 +69,8 @@ enum Command {
     HotRoom,
     /// No sticky sessions: clients of every kind behind balancers that send their requests anywhere; nothing may be lost.
     AnyNode(any_node::Options),
+    /// 2,000 stock clients from ten addresses connect through nginx, talk and survive a drain, with no limit configured.
+    DefaultLimits(default_limits::Options),
     /// Publishes over the HTTP API at rising rates, and a backend that stalls for half a minute: what is in time, what waits.
     Backend(backend::Options),
     /// Real nodes that are killed, stopped, cut off and scaled in a burst of publishes, judged by what clients saw.
@@ -111,6 +114,7 @@ fn main() -> ExitCode {
         Command::ClusterSoak(options) => soak::command(&options),
         Command::HotRoom => soak::hot_room(),
         Command::AnyNode(options) => any_node::command(&options),
+        Command::DefaultLimits(options) => default_limits::command(&options),
         Command::Backend(options) => backend::command(&options),
         Command::Chaos(options) => chaos::command(&options),
         Command::Localset(options) => localset::command(&options),

@@ -1,0 +1,31 @@
+//! `cargo xtask default-limits`: the default limits as a whole, with a crowd of stock clients behind nginx.
+//!
+//! This file builds the release binary and starts `xtask/e2e/default_limits.mjs`, which does the work.
+
+use crate::{install, run};
+use anyhow::Result;
+use clap::Args;
+
+/// The size of the trial.
+#[derive(Args)]
+pub(crate) struct Options {
+    /// Clients, from ten addresses: a third each with default settings, WebSocket only and long-polling only.
+    #[arg(long, default_value_t = 2_000)]
+    clients: u32,
+    /// How long they talk. One of the three nodes drains after a third of that time.
+    #[arg(long, default_value_t = 60)]
+    seconds: u32,
+    /// Milliseconds between two messages of a client.
+    #[arg(long, default_value_t = 5_000)]
+    every: u32,
+}
+
+/// Runs the trial; true when no client was refused and no event was lost, repeated or reordered.
+pub(crate) fn command(options: &Options) -> Result<bool> {
+    install::balancers()?;
+    let mut script = install::release_script("default_limits.mjs")?;
+    for (name, value) in [("clients", options.clients), ("seconds", options.seconds), ("every", options.every)] {
+        script.arg(format!("--{name}={value}"));
+    }
+    Ok(run::tee(&mut script)?.success)
+}
