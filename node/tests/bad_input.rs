@@ -56,8 +56,10 @@ const FAILURES_MAX: usize = 20;
 /// How often a whole table is tried.
 const PASSES: usize = 2;
 /// Sessions that a row leaves behind end by their deadlines, here soon; on a loaded machine no row is as late as that.
-const BEATS: [(&str, &str); 3] =
-    [("STARLING_SOCKETIO__PING_INTERVAL", "4s"), ("STARLING_SOCKETIO__PING_TIMEOUT", "6s"), PER_IP];
+const BEATS: [(&str, &str); 4] =
+    [("STARLING_SOCKETIO__PING_INTERVAL", "4s"), ("STARLING_SOCKETIO__PING_TIMEOUT", "6s"), PER_IP, PACKETS];
+/// Low enough that a body with too many packets is still within `limits.connect_bytes`.
+const PACKETS: (&str, &str) = ("STARLING_LIMITS__PACKETS_PER_POLL", "4096");
 /// Without a configuration file pages from everywhere may connect; what a list means is to be seen.
 const ORIGINS: (&str, &str) = ("STARLING_SERVER__ALLOWED_ORIGINS", "https://chat.example.com");
 
@@ -91,7 +93,7 @@ fn what_is_not_allowed_is_refused_by_its_documented_code_and_a_canary_room_loses
 
 #[test]
 fn bad_input_of_old_clients_gets_its_documented_answer_too() {
-    let node = Node::start_with(&[ORIGINS, ("STARLING_SOCKETIO__ALLOW_EIO3", "true")]);
+    let node = Node::start_with(&[ORIGINS, PACKETS, ("STARLING_SOCKETIO__ALLOW_EIO3", "true")]);
     let failures = try_all(&node, &old::rows());
     assert!(failures.is_empty(), "{} rows failed:\n{}", failures.len(), failures.join("\n"));
     node.stop().unwrap();

@@ -18,7 +18,7 @@ use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
 use super::{Entry, Gateway, orders::nobody};
 use crate::room::RoomId;
 
-/// Bytes that may wait for one listener. The largest frame is smaller.
+/// Bytes that may wait for one listener. A frame of any size is accepted while at most half of them wait.
 const WAITING_BYTES_MAX: usize = 4 * 1024 * 1024;
 /// Bytes that a frame costs besides its payload.
 const OVERHEAD: usize = 256;
@@ -65,7 +65,7 @@ pub(crate) fn ear() -> (Ear, Sounds) {
 impl Ear {
     fn hear(&self, frame: &Arc<Frame>) {
         let bytes = frame.payload.len() + OVERHEAD;
-        if self.backlog.bytes.load(Ordering::Relaxed) + bytes > WAITING_BYTES_MAX {
+        if self.backlog.bytes.load(Ordering::Relaxed) + bytes.min(WAITING_BYTES_MAX / 2) > WAITING_BYTES_MAX {
             self.backlog.missed.fetch_add(1, Ordering::Relaxed);
             return;
         }
@@ -148,6 +148,13 @@ mod tests {
 
     fn frame(n: u64, bytes: usize) -> Arc<Frame> {
         Arc::new(frame_of("/", n, vec![0; bytes].into()))
+    }
+
+    #[tokio::test]
+    async fn a_listener_that_keeps_up_gets_a_frame_of_any_size() {
+        let (ear, mut sounds) = ear();
+        ear.hear(&frame(1, 3 * WAITING_BYTES_MAX));
+        assert!(matches!(sounds.next().await, Some(Sound::Frame(frame)) if frame.n == 1));
     }
 
     #[tokio::test]
