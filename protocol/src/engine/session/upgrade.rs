@@ -54,6 +54,16 @@ impl Candidate {
         due
     }
 
+    /// Whether the probe was answered, which makes the client pause polling.
+    pub(super) fn is_probed(&self) -> bool {
+        self.release_at.is_some()
+    }
+
+    /// Moves the deadline of the upgrade to `deadline`, if that is later.
+    pub(super) fn extend(&mut self, deadline: Instant) {
+        self.deadline = self.deadline.max(deadline);
+    }
+
     pub(super) fn is_late(&self, now: Instant) -> bool {
         self.deadline <= now
     }
