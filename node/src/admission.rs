@@ -114,7 +114,7 @@ impl Context {
         getrandom::fill(&mut random).map_err(|_| NoPlace::Full)?;
         let query = request.uri().query().unwrap_or_default();
         let old = (Query::parse(query).revision() == Some(Revision::V3)).then(|| query.into());
-        Ok(Newcomer { place, random, address, headers: Headers::of(&self.headers, request.headers()), old })
+        Ok(Newcomer { place, random, address, headers: Headers::of_request(&self.headers, request), old })
     }
 
     /// Lets a socket in. Of a trusted proxy there may be any number: its clients are told apart by what it says of them.
