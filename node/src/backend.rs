@@ -7,46 +7,46 @@
 //! Invariants:
 //! - every question ends within `backend.timeout`, with an answer or a refusal: where nobody answers nobody is let in, and
 //!   nothing is done;
-//! - what questions weigh that are not answered is bounded (`CALLS_BYTES_MAX`); whoever comes then is refused as `overloaded`;
-//! - clients are told that the backend failed, never how: that is for the log and the metrics.
+//! - the bytes of calls in progress are bounded (`budget`); further calls are refused as `overloaded`;
+//! - a client learns the kind of a failure; the details are only in the log (`failure`).
 
+mod actions;
 mod answer;
 mod breaker;
+mod budget;
 mod call;
 mod courier;
+mod failure;
 pub(crate) mod heir;
 mod secret;
 mod webhooks;
 pub(crate) mod will;
 
-use std::sync::{
-    Arc, Mutex, PoisonError,
-    atomic::{AtomicU64, AtomicUsize, Ordering},
-};
-
-use http::StatusCode;
+use std::sync::{Arc, Mutex, PoisonError};
 
 pub(crate) use self::{
     answer::Answer,
     call::Call,
+    failure::Failure,
     webhooks::{Event, Webhooks},
 };
 use crate::{
     clock,
     config::{Config, Words},
-    handler::{Code, Refused},
-    http_client::{Client, HttpError, Limits},
+    http_client::{Client, Limits},
+    log_limit::{excerpt, warn_limited},
     metrics::{Hook, HookResult, Label, Metrics},
 };
 use breaker::{Breaker, Leave, State};
+use budget::Budget;
 use courier::Courier;
 
-/// Bytes of questions that may be unanswered, of all clients together.
-const CALLS_BYTES_MAX: usize = 16 * 1024 * 1024;
-/// The longest answer that is read.
-const ANSWER_BYTES_MAX: usize = 1024 * 1024;
+/// A reply may have twice `socketio.max_payload`, for base64 or for an event and its acknowledgement, plus this much.
+const ANSWER_SPARE_BYTES: usize = 64 * 1024;
+/// The limit of a reply is never below this.
+const ANSWER_BYTES_MIN: usize = 1024 * 1024;
 
-/// See the module.
+/// Makes the hook calls of a node.
 pub(crate) struct Backend {
     client: Client,
     courier: Arc<Courier>,
@@ -55,22 +55,8 @@ pub(crate) struct Backend {
     headers: Vec<String>,
     /// Who is nameless may enter.
     anonymous: bool,
-    /// What the questions weigh that are not answered.
-    waiting: AtomicUsize,
+    budget: Budget,
     breaker: Mutex<Breaker>,
-    /// The second in which a failure was last logged.
-    complained: AtomicU64,
-}
-
-/// Why a question has no answer.
-#[derive(Debug, thiserror::Error)]
-enum Failure {
-    #[error(transparent)]
-    Http(#[from] HttpError),
-    #[error("it answered with the status {0}, not 200 or 204")]
-    Status(StatusCode),
-    #[error("its answer cannot be used: {0}")]
-    Answer(#[from] serde_json::Error),
 }
 
 /// Whoever is behind the gateway: who is asked, and who is told.
@@ -97,16 +83,16 @@ impl Backend {
         let backend = &config.backend;
         let Some(url) = &backend.url else { return Ok(None) };
         let (timeout, concurrency) = (backend.timeout, backend.concurrency);
-        let limits = Limits { timeout, answer_bytes: ANSWER_BYTES_MAX, concurrency };
+        let limits = Limits { timeout, answer_bytes: ANSWER_BYTES_MIN, concurrency };
         Ok(Some(Arc::new(Backend {
-            client: Client::new(url, backend.ca_file.as_deref(), limits)?,
+            client: Client::new(url, backend.ca_file.as_deref(), limits)
+                .map_err(|why| format!("backend.ca_file: {why}"))?,
             courier: courier.clone(),
             hooks: backend.hooks.clone(),
             headers: backend.headers.clone(),
             anonymous: config.auth.anonymous,
-            waiting: AtomicUsize::new(0),
+            budget: Budget::default(),
             breaker: Mutex::new(Breaker::new()),
-            complained: AtomicU64::new(0),
         })))
     }
 
@@ -125,61 +111,58 @@ impl Backend {
         self.anonymous
     }
 
-    /// Asks. The question is on its way when this returns; whoever drops the future does not take it back.
+    /// Calls a hook. The call has started when this returns, and dropping the future does not cancel it.
     ///
-    /// The refusal is for the client.
-    pub(crate) fn ask(self: &Arc<Self>, call: Call<Hook>) -> impl Future<Output = Result<Answer, Refused>> + use<> {
-        let leave = self.take_leave(&call);
+    /// `max_payload` is the current `socketio.max_payload`, which determines the largest reply.
+    pub(crate) fn ask(
+        self: &Arc<Self>,
+        call: Call<Hook>,
+        max_payload: usize,
+    ) -> impl Future<Output = Result<Answer, Failure>> + use<> {
+        let answer_bytes = (2 * max_payload + ANSWER_SPARE_BYTES).max(ANSWER_BYTES_MIN);
+        let leave = self.take_leave(&call).inspect_err(|failure| self.note_failure(call.kind, failure));
         let asked = leave.map(|leave| {
             let backend = self.clone();
-            self.courier.spawn(async move { backend.exchange(call, leave).await })
+            self.courier.spawn(async move { backend.exchange(call, leave, answer_bytes).await })
         });
-        async move { asked?.await.unwrap_or_else(|_| Err(unavailable())) }
+        async move { asked?.await.unwrap_or(Err(Failure::Stopping)) }
     }
 
-    fn take_leave(&self, call: &Call<Hook>) -> Result<Leave, Refused> {
-        let refuse = |result| self.courier.metrics.backend_calls.of(call.kind, result).inc();
-        if self.waiting.load(Ordering::Relaxed) >= CALLS_BYTES_MAX {
-            refuse(HookResult::Overloaded);
-            let refused = Refused::new(Code::Overloaded, "the application has too much to answer");
-            return Err(Refused { retry_ms: Some(1_000), ..refused.blameless() });
+    fn take_leave(&self, call: &Call<Hook>) -> Result<Leave, Failure> {
+        if !self.budget.reserve(call.weight()) {
+            return Err(Failure::Overloaded);
         }
-        let Some(leave) = self.judge(|breaker| breaker.ask(clock::now())) else {
-            refuse(HookResult::Spared);
-            return Err(unavailable());
-        };
-        self.waiting.fetch_add(call.weight(), Ordering::Relaxed);
-        Ok(leave)
-    }
-
-    async fn exchange(&self, call: Call<Hook>, leave: Leave) -> Result<Answer, Refused> {
-        let (hook, weight, begun) = (call.kind, call.weight(), clock::now());
-        let outcome = self.post(call).await;
-        self.waiting.fetch_sub(weight, Ordering::Relaxed);
-        let now = clock::now();
-        self.courier.metrics.backend_call_seconds.of(hook).observe(now.saturating_duration_since(begun));
-        let result = match &outcome {
-            Ok(answer) if answer.refuses() => HookResult::Refused,
-            Ok(_) => HookResult::Answered,
-            Err(failure) => failure.result(),
-        };
-        self.courier.metrics.backend_calls.of(hook, result).inc();
-        let absent = outcome.as_ref().is_err_and(Failure::is_absence);
-        self.judge(|breaker| if absent { breaker.handle_failure(leave, now) } else { breaker.handle_answer() });
-        outcome.map_err(|failure| {
-            self.complain(hook, &failure);
-            unavailable()
+        self.judge(|breaker| breaker.ask(clock::now())).ok_or_else(|| {
+            self.budget.release(call.weight());
+            Failure::BreakerOpen
         })
     }
 
-    async fn post(&self, call: Call<Hook>) -> Result<Answer, Failure> {
-        let body = call.text("id", &self.courier.name()).text("node", &self.courier.node).finish();
-        let answer = self.courier.post(&self.client, body).await?;
-        match answer.status {
-            StatusCode::NO_CONTENT => Ok(Answer::default()),
-            StatusCode::OK => Ok(serde_json::from_slice(&answer.body)?),
-            status => Err(Failure::Status(status)),
+    async fn exchange(&self, call: Call<Hook>, leave: Leave, answer_bytes: usize) -> Result<Answer, Failure> {
+        let (hook, weight, begun) = (call.kind, call.weight(), clock::now());
+        let outcome = self.post(call, answer_bytes).await;
+        self.budget.release(weight);
+        let (now, metrics) = (clock::now(), &self.courier.metrics);
+        metrics.backend_call_seconds.of(hook).observe(now.saturating_duration_since(begun));
+        match &outcome {
+            Ok(answer) => {
+                let result = if answer.refuses() { HookResult::Refused } else { HookResult::Answered };
+                metrics.backend_calls.of(hook, result).inc();
+            }
+            Err(failure) => self.note_failure(hook, failure),
         }
+        let outage = outcome.as_ref().is_err_and(Failure::is_outage);
+        self.judge(|breaker| if outage { breaker.handle_failure(leave, now) } else { breaker.handle_answer() });
+        outcome
+    }
+
+    async fn post(&self, call: Call<Hook>, answer_bytes: usize) -> Result<Answer, Failure> {
+        let body = call.text("id", &self.courier.name()).text("node", &self.courier.node).finish();
+        let answer = self.courier.post(&self.client.with_answer_bytes(answer_bytes), body).await?;
+        if !answer.status.is_success() {
+            return Err(Failure::Status(answer.status));
+        }
+        Ok(Answer::parse(answer.status, &answer.body)?)
     }
 
     /// Does something with the breaker, and shows how it stands.
@@ -194,38 +177,14 @@ impl Backend {
         result
     }
 
-    /// Says what is wrong, at most once a second.
-    fn complain(&self, hook: Hook, failure: &Failure) {
-        let second = clock::wall_ms() / 1_000;
-        if self.complained.swap(second, Ordering::Relaxed) != second {
-            tracing::warn!(hook = hook.as_str(), why = %failure, "the backend did not answer a hook as it should");
+    fn note_failure(&self, hook: Hook, failure: &Failure) {
+        self.courier.metrics.backend_calls.of(hook, failure.result()).inc();
+        let (hook, hint) = (hook.as_str(), failure.hint());
+        // Calls that were never sent have a rate limit of their own, so that they cannot hide the cause.
+        if matches!(failure, Failure::Overloaded | Failure::BreakerOpen) {
+            warn_limited!(hook, why = %failure, hint, "a hook call was not sent");
+        } else {
+            warn_limited!(hook, why = %excerpt(failure), hint, "a hook call failed");
         }
     }
-}
-
-impl Failure {
-    fn result(&self) -> HookResult {
-        match self {
-            Failure::Http(HttpError::Unreachable(_)) => HookResult::Unreachable,
-            Failure::Http(HttpError::Timeout(_)) => HookResult::Timeout,
-            Failure::Http(HttpError::TooLong(_) | HttpError::Broken(_)) | Failure::Status(_) | Failure::Answer(_) => {
-                HookResult::BadAnswer
-            }
-        }
-    }
-
-    /// Whether nobody is there, as far as can be told. What a client's event can provoke is no absence, or one client could
-    /// take the backend from all others: an error, or a connection that is dropped. If it crashed, the next one is not made.
-    fn is_absence(&self) -> bool {
-        match self {
-            Failure::Http(HttpError::Unreachable(_) | HttpError::Timeout(_)) => true,
-            // What a balancer says for a backend that is not there.
-            Failure::Status(status) => (502..=504).contains(&status.as_u16()),
-            Failure::Http(HttpError::TooLong(_) | HttpError::Broken(_)) | Failure::Answer(_) => false,
-        }
-    }
-}
-
-fn unavailable() -> Refused {
-    Refused::new(Code::BackendError, "the application does not answer; try again").blameless()
 }

@@ -30,10 +30,12 @@ use tokio_util::sync::CancellationToken;
 
 use crate::{
     clock,
-    config::{Redis, RedisUrl},
+    config::{BridgeMode, Redis, RedisUrl},
     context::Context,
-    handler, mailbox,
-    metrics::BridgeDrop,
+    handler::{self, Code, Refused},
+    log_limit::{excerpt, warn_limited},
+    mailbox,
+    metrics::{BridgeDrop, Direction},
 };
 
 mod answers;
@@ -42,11 +44,14 @@ mod inbound;
 mod lead;
 mod link;
 mod listen;
+mod listings;
 mod outbox;
 mod outward;
 pub(crate) mod plain;
+mod recipients;
 pub(crate) mod requests;
 pub(crate) mod resp;
+mod responses;
 mod speak;
 
 use channels::Channels;
@@ -77,6 +82,10 @@ struct Bridge {
     filled: Notify,
     /// Commands that Redis has not answered.
     unanswered: Cell<usize>,
+    responses: mailbox::Sender<responses::Response>,
+    listings: mailbox::Sender<listings::Job>,
+    /// The publishing connection has found a new primary, and the subscribing one should follow.
+    failed_over: Notify,
     state: RefCell<State>,
 }
 
@@ -117,8 +126,30 @@ pub(crate) fn start(
         let untried = || Some("not connected yet".to_owned());
         let state = RefCell::new(State { troubles: [untried(), untried()], told: None });
         let (outbox, filled, unanswered) = (RefCell::default(), Notify::new(), Cell::new(0));
-        let bridge = Bridge { context, node, redis, url, channels, uid, outbox, filled, unanswered, state };
-        runtime.block_on(bridge.run(outward, end));
+        let ((responses, to_forward), (listings, to_list)) = (mailbox::mailbox(), mailbox::mailbox());
+        let failed_over = Notify::new();
+        let bridge = Bridge {
+            context,
+            node,
+            redis,
+            url,
+            channels,
+            uid,
+            outbox,
+            filled,
+            unanswered,
+            responses,
+            listings,
+            failed_over,
+            state,
+        };
+        runtime.block_on(async {
+            tokio::select! {
+                () = bridge.run(outward, end) => {}
+                () = responses::forward(&bridge, to_forward) => {}
+                () = listings::run(&bridge, to_list) => {}
+            }
+        });
         std::io::Result::Ok(())
     };
     let guarded = move || match catch_unwind(AssertUnwindSafe(run)) {
@@ -139,6 +170,11 @@ pub(crate) fn probe(settings: &Redis) -> Option<Result<(), LinkError>> {
     };
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
     Some(runtime.map_err(LinkError::Io).and_then(|runtime| runtime.block_on(asked)))
+}
+
+/// Bytes of messages that may wait for Redis: 16 MiB, or a few of the largest messages.
+pub(crate) fn queue_bytes_max(max_payload: usize) -> usize {
+    (16 * 1024 * 1024).max(4 * max_payload)
 }
 
 impl Bridge {
@@ -186,6 +222,21 @@ impl Bridge {
         self.context.metrics.bridge_dropped.of(why).inc_by(count);
     }
 
+    /// Counts a message or request from Redis, and logs it if it failed.
+    fn count(&self, outcome: Result<(), Refused>) {
+        let Err(why) = outcome else {
+            self.context.metrics.bridge_messages.of(Direction::In).inc();
+            return;
+        };
+        warn_limited!(why = %excerpt(&why), "a message or request from Redis failed");
+        self.give_up(if why.code == Code::TooLarge { BridgeDrop::TooLarge } else { BridgeDrop::Refused }, 1);
+    }
+
+    /// Whether servers wait for this node's response to the requests of a namespace.
+    fn responds_in(&self, namespace: &str) -> bool {
+        self.settings().mode == BridgeMode::Both && self.namespaces().iter().any(|name| name == namespace)
+    }
+
     /// Whether a namespace is bridged.
     fn has(&self, namespace: &str) -> bool {
         let named = &self.settings().namespaces;
@@ -199,7 +250,12 @@ impl Bridge {
         let settings = self.context.settings();
         let written = || settings.config.namespaces.iter().map(|namespace| namespace.name.clone()).collect();
         let all: Vec<String> = if named.is_empty() { written() } else { named };
-        if all.is_empty() { vec![ROOT_NAMESPACE.to_owned()] } else { all }
+        // A name with `*` is a pattern, and has no channel of its own.
+        if all.is_empty() {
+            vec![ROOT_NAMESPACE.to_owned()]
+        } else {
+            all.into_iter().filter(|name| !name.contains('*')).collect()
+        }
     }
 
     /// Whether a node of this cluster says it, this one included.
@@ -224,13 +280,13 @@ impl Bridge {
     /// Notes how one of the connections is, and says so when that changes what people should know.
     fn note(&self, half: Half, trouble: Option<&LinkError>) {
         let mut state = self.state.borrow_mut();
-        state.troubles[half as usize] = trouble.map(ToString::to_string);
+        state.troubles[half as usize] = trouble.map(excerpt);
         let wrong = state.troubles.iter().flatten().next().cloned();
         self.context.metrics.bridge_up.set(i64::from(wrong.is_none()));
         self.context.health.set_bridge(wrong.as_deref());
         match trouble {
             Some(error) if state.told != Some(false) => {
-                tracing::warn!(redis = %self.url, %error, "no connection to Redis; clients are served without, and it is tried again");
+                tracing::warn!(redis = %self.url, error = %excerpt(error), "no connection to Redis; clients are served without, and it is tried again");
                 state.told = Some(false);
             }
             None if wrong.is_none() && state.told != Some(true) => {

@@ -61,6 +61,7 @@ mod listeners;
 mod marked;
 mod orders;
 mod outward;
+mod overlap;
 mod presence;
 mod quota;
 mod recoverable;
@@ -81,9 +82,10 @@ pub(crate) use direct::Errand;
 pub(crate) use later::Awaited;
 pub(crate) use listeners::{Ear, Sound, Sounds, ear};
 pub(crate) use orders::{Carry, Giver, Speaker};
+pub(crate) use overlap::Overlap;
 pub(crate) use shed::Shed;
 pub use surveys::Answers;
-pub(crate) use surveys::{Back, Report, Survey};
+pub(crate) use surveys::{Back, Progress, Report, Survey};
 
 /// The socket in whose name something is asked; another one may have its place when the answer comes.
 #[derive(Clone, Debug)]

@@ -5,10 +5,10 @@
 
 use std::sync::Arc;
 
-use serde_json::{Value, value::RawValue};
+use serde_json::{Map, Value, value::RawValue};
 
 use crate::{
-    backend::{Backend, Call},
+    backend::{Answer, Backend, Call, Failure},
     builtin::REFRESH,
     envelope,
     handler::{
@@ -16,18 +16,24 @@ use crate::{
         Publish, Socket,
     },
     metrics::Hook,
+    settings::Live,
 };
 
-/// See the module.
+/// The handler that calls the backend.
 #[derive(Clone)]
 pub(crate) struct Hooks {
     backend: Arc<Backend>,
+    live: Live,
     program: Arc<dyn Handler>,
 }
 
 impl Hooks {
-    pub(crate) fn new(backend: Arc<Backend>, program: Arc<dyn Handler>) -> Hooks {
-        Hooks { backend, program }
+    pub(crate) fn new(backend: Arc<Backend>, live: Live, program: Arc<dyn Handler>) -> Hooks {
+        Hooks { backend, live, program }
+    }
+
+    fn ask(&self, call: Call<Hook>) -> impl Future<Output = Result<Answer, Failure>> + use<> {
+        self.backend.ask(call, self.live.load().session.max_payload)
     }
 
     /// Whether a client may enter whom the program lets in.
@@ -41,20 +47,26 @@ impl Hooks {
                 return Admission::Later(later.map(move |_, admission| hooks.admission(admission, call)));
             }
         };
-        let asked = self.backend.ask(call.maybe("user", identity.name()));
+        let asked = self.ask(call.maybe("user", identity.name()));
         let anonymous = self.backend.admits_anonymous();
-        Admission::Later(Later::new(asked, move |_, answer| match answer {
+        Admission::Later(Later::new(asked, move |socket, answer| match answer {
             Ok(answer) => answer.admission(identity, greeting, anonymous),
-            Err(why) => Admission::Refuse(why),
+            Err(failure) => {
+                // A stock client gives up after a CONNECT_ERROR, but reconnects after a closed connection.
+                if failure.is_temporary() {
+                    socket.close();
+                }
+                Admission::Refuse(failure.refusal())
+            }
         }))
     }
 
     /// What the backend says where the program has no opinion.
     fn decision(&self, decision: Decision, call: Call<Hook>) -> Decision {
         match decision {
-            Decision::Default => Decision::Later(Later::new(self.backend.ask(call), |socket, answer| match answer {
+            Decision::Default => Decision::Later(Later::new(self.ask(call), |socket, answer| match answer {
                 Ok(answer) => answer.decision(socket),
-                Err(why) => Decision::Refuse(why),
+                Err(failure) => Decision::Refuse(failure.refusal()),
             })),
             Decision::Later(later) => {
                 let hooks = self.clone();
@@ -67,13 +79,16 @@ impl Hooks {
     /// Has the backend handle what the program does not; `silent` is the acknowledgement if it says nothing about that.
     fn handled(&self, handled: Handled, silent: fn(&Socket<'_>) -> String, call: Call<Hook>) -> Handled {
         match handled {
-            Handled::No(ack) => Handled::Later(Later::new(self.backend.ask(call), move |socket, answer| {
-                match answer {
+            Handled::No(ack) => {
+                let asked = self.ask(call.json("ack", if ack.is_some() { "true" } else { "false" }));
+                Handled::Later(Later::new(asked, move |socket, answer| match answer {
                     Ok(answer) => answer.answer(socket, ack, silent),
-                    Err(why) => socket.refuse(ack, &why),
-                }
-                Handled::Yes
-            })),
+                    Err(failure) => {
+                        socket.refuse(ack, &failure.refusal());
+                        Handled::Yes
+                    }
+                }))
+            }
             Handled::Later(later) => {
                 let hooks = self.clone();
                 Handled::Later(later.map(move |_, handled| hooks.handled(handled, silent, call)))
@@ -94,6 +109,23 @@ impl Hooks {
 fn about(hook: Hook, socket: &Socket<'_>) -> Call<Hook> {
     let call = Call::new(hook, socket.namespace()).text("socket", socket.id());
     call.maybe("user", socket.user()).value("data", socket.data())
+}
+
+/// The client's query parameters as an object. A repeated parameter becomes an array, as in `socket.handshake.query`.
+fn query(client: &Handshake<'_>) -> Value {
+    let mut query = Map::new();
+    for (name, value) in client.query() {
+        let entry = query.entry(name).or_insert(Value::Null);
+        *entry = match entry.take() {
+            Value::Array(mut values) => {
+                values.push(value.into());
+                values.into()
+            }
+            Value::String(first) => vec![first, value].into(),
+            Value::Null | Value::Bool(_) | Value::Number(_) | Value::Object(_) => value.into(),
+        };
+    }
+    query.into()
 }
 
 /// What a client is told whose session goes on.
@@ -129,7 +161,7 @@ impl Handler for Hooks {
         let headers = Value::Object(shown.collect()).to_string();
         let call = Call::new(Hook::Connect, client.namespace).text("socket", client.socket).json("headers", &headers);
         let call = call.text("address", &client.address.to_string()).json("auth", client.auth.unwrap_or("{}"));
-        self.admission(admission, call)
+        self.admission(admission, call.json("query", &query(client).to_string()))
     }
 
     fn on_connect(&self, socket: &mut Socket<'_>, auth: Option<&str>) {
@@ -146,7 +178,7 @@ impl Handler for Hooks {
             let auth = event.first::<&RawValue>().map_or("null", RawValue::get);
             return self.handled(handled, refreshed, about(hook, socket).json("auth", auth));
         }
-        let call = about(hook, socket).text("event", event.name()).json("args", &envelope::to_text(&event.args()));
+        let call = about(hook, socket).event(event);
         self.handled(handled, |_| "[]".to_owned(), call)
     }
 

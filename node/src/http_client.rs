@@ -4,29 +4,41 @@
 //! - a request ends within its time, with an answer of bounded size or an error that says why there is none;
 //! - no more than `Limits::concurrency` are under way; whoever comes then waits within his own time;
 //! - redirects are not followed: asked is whom the configuration names, and nobody else;
-//! - connections are kept and used again. They live on the runtime that asked, so one runtime asks.
+//! - connections are kept and used again. They live on the runtime that asked, so one runtime asks;
+//! - a request is repeated once, on a new connection, if a pooled connection breaks before the response begins.
 
 mod connect;
+mod trust;
 
-pub(crate) use connect::{roots, tls};
+pub(crate) use trust::tls;
 
-use std::{fmt, path::Path, sync::Arc, time::Duration};
+use std::{
+    fmt,
+    path::Path,
+    sync::Arc,
+    time::{Duration, Instant},
+};
 
-use bytes::Bytes;
-use http::{HeaderMap, HeaderValue, Method, Request, StatusCode, Uri, header};
-use http_body_util::{BodyExt, Full, LengthLimitError, Limited};
+use bytes::{Bytes, BytesMut};
+use http::{Extensions, HeaderMap, HeaderValue, Method, Request, StatusCode, Uri, header};
+use http_body_util::{BodyExt, Full};
+use hyper::body::Incoming;
 use hyper_util::{
     client::legacy,
     rt::{TokioExecutor, TokioTimer},
 };
 use tokio::{sync::Semaphore, time::timeout};
 
-use crate::config::Url;
+use crate::{clock, config::Url};
+use connect::{Connector, Opened};
 
 /// Many servers close a connection that was idle for five seconds, Node's among them: a request must not meet that moment.
 const IDLE_MAX: Duration = Duration::from_secs(4);
 /// What the head of an answer may take.
 const HEAD_BYTES_MAX: usize = 64 * 1024;
+/// Only `LARGE_BODIES_MAX` response bodies of more bytes than this are read at once.
+const LARGE_BODY_BYTES: usize = 2 * 1024 * 1024;
+const LARGE_BODIES_MAX: usize = 2;
 
 /// What a client may cost.
 #[derive(Clone, Copy, Debug)]
@@ -39,12 +51,15 @@ pub(crate) struct Limits {
     pub(crate) concurrency: usize,
 }
 
-/// See the module. Clones share connections and limits.
+/// An HTTP client for one URL. Clones share connections and limits.
 #[derive(Clone)]
 pub(crate) struct Client {
     url: Uri,
-    pool: legacy::Client<connect::Connector, Full<Bytes>>,
+    pool: legacy::Client<Connector, Full<Bytes>>,
+    /// Opens a connection for every request.
+    unpooled: legacy::Client<Connector, Full<Bytes>>,
     turns: Arc<Semaphore>,
+    large_bodies: Arc<Semaphore>,
     limits: Limits,
 }
 
@@ -64,7 +79,7 @@ pub(crate) enum HttpError {
     /// The time was up.
     #[error("no answer within {}", humantime::format_duration(*.0))]
     Timeout(Duration),
-    /// The body is longer than it may be; the rest was not read.
+    /// The body of a 2xx response exceeds the limit; the rest was not read.
     #[error("the answer is longer than {0} bytes")]
     TooLong(usize),
     /// The connection broke, or what came is not HTTP.
@@ -73,21 +88,28 @@ pub(crate) enum HttpError {
 }
 
 impl Client {
-    /// A client for `url`. It trusts the certificates that `ca_file` (PEM) holds, or without one those that the system trusts.
+    /// A client for `url`. It trusts the certificates that `ca_file` (PEM) holds, or without one the usual authorities.
     /// Nothing is connected yet.
     ///
     /// # Errors
     /// A sentence that says why nobody could be trusted. Never for plain HTTP.
     pub(crate) fn new(url: &Url, ca_file: Option<&Path>, limits: Limits) -> Result<Client, String> {
-        let connector = connect::connector(url, ca_file)?;
+        let connector = Connector::new(url, ca_file)?;
         let mut pool = legacy::Client::builder(TokioExecutor::new());
         pool.pool_timer(TokioTimer::new()).pool_idle_timeout(IDLE_MAX).http1_max_buf_size(HEAD_BYTES_MAX);
         Ok(Client {
             url: url.uri().clone(),
-            pool: pool.build(connector),
+            pool: pool.build(connector.clone()),
+            unpooled: pool.pool_max_idle_per_host(0).build(connector),
+            large_bodies: Arc::new(Semaphore::new(LARGE_BODIES_MAX)),
             turns: Arc::new(Semaphore::new(limits.concurrency)),
             limits,
         })
+    }
+
+    /// The same client, with another limit for response bodies.
+    pub(crate) fn with_answer_bytes(&self, answer_bytes: usize) -> Client {
+        Client { limits: Limits { answer_bytes, ..self.limits }, ..self.clone() }
     }
 
     /// Gets what the URL holds.
@@ -125,13 +147,47 @@ impl Client {
     }
 
     async fn exchange(&self, request: Request<Full<Bytes>>) -> Result<Answer, HttpError> {
-        let (head, body) = self.pool.request(request).await.map_err(|error| failed(&error))?.into_parts();
-        let most = self.limits.answer_bytes;
-        let body = Limited::new(body, most).collect().await.map_err(|error| {
-            if error.is::<LengthLimitError>() { HttpError::TooLong(most) } else { HttpError::Broken(reasons(&*error)) }
-        })?;
-        Ok(Answer { status: head.status, body: body.to_bytes() })
+        let begun = clock::now();
+        let response = match self.pool.request(request.clone()).await {
+            // A server may close an idle connection while a request is on its way.
+            Err(error) if was_pooled(&error, begun) => self.unpooled.request(request).await,
+            response => response,
+        };
+        let (head, body) = response.map_err(|error| failed(&error))?.into_parts();
+        let body = match self.read(body).await {
+            // The status names the cause better than the size of an error page does.
+            Err(HttpError::TooLong(_)) if !head.status.is_success() => Bytes::new(),
+            body => body?,
+        };
+        Ok(Answer { status: head.status, body })
     }
+
+    async fn read(&self, mut body: Incoming) -> Result<Bytes, HttpError> {
+        let (mut bytes, mut permit) = (BytesMut::new(), None);
+        while let Some(frame) = body.frame().await {
+            let frame = frame.map_err(|error| HttpError::Broken(reasons(&error)))?;
+            let Some(data) = frame.data_ref() else { continue };
+            let length = bytes.len() + data.len();
+            if length > self.limits.answer_bytes {
+                return Err(HttpError::TooLong(self.limits.answer_bytes));
+            }
+            if length > LARGE_BODY_BYTES && permit.is_none() {
+                permit = Some(self.large_bodies.acquire().await);
+            }
+            bytes.extend_from_slice(data);
+        }
+        Ok(bytes.freeze())
+    }
+}
+
+/// Whether the connection that failed is older than the request, and did not fail because of what the server sent.
+fn was_pooled(error: &legacy::Error, begun: Instant) -> bool {
+    let mut extras = Extensions::new();
+    if let Some(connection) = error.connect_info() {
+        connection.get_extras(&mut extras);
+    }
+    let source = std::error::Error::source(error).and_then(|source| source.downcast_ref::<hyper::Error>());
+    extras.get::<Opened>().is_some_and(|opened| opened.0 < begun) && !source.is_some_and(hyper::Error::is_parse)
 }
 
 fn failed(error: &legacy::Error) -> HttpError {

@@ -49,6 +49,7 @@ mod hooks;
 mod http_client;
 mod introduction;
 mod key;
+mod log_limit;
 mod mailbox;
 mod memory;
 mod message;

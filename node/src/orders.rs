@@ -36,6 +36,10 @@ const PAGE_BYTES_MAX: usize = 1024 * 1024;
 /// How long a node works on another's order: whoever gave it has stopped waiting by then.
 const PEER_PATIENCE: Duration = Duration::from_secs(10);
 
+/// On the wire a flush is a leave whose first room is this invalid name, followed by each room behind the same prefix. A node that
+/// does not know flushes finds no such rooms, and changes nothing.
+const FLUSH: &str = "\0";
+
 /// What is done with each socket.
 #[derive(Clone, Debug)]
 pub(crate) enum Deed {
@@ -49,6 +53,8 @@ pub(crate) enum Deed {
     Disconnect(Leaving),
     /// The rooms it is in are told about, each with how many of the sockets are in it.
     Rooms { after: ByteString, limit: u32 },
+    /// It receives what was acknowledged so far in these rooms, or was sent to it directly.
+    Flush(Vec<ByteString>),
 }
 
 /// See the module.
@@ -70,15 +76,21 @@ pub(crate) struct Carried {
 }
 
 impl Order {
-    fn to_wire(&self) -> Request<'_> {
+    fn encode(&self) -> bytes::Bytes {
+        let prefixed: Vec<ByteString>;
         let deed = match &self.deed {
             Deed::List { after, limit } => sockets::Deed::List { after: after.as_bytes(), limit: *limit },
             Deed::Join(rooms) => sockets::Deed::Join { rooms: names(rooms) },
             Deed::Leave(rooms) => sockets::Deed::Leave { rooms: names(rooms) },
             Deed::Disconnect(leaving) => sockets::Deed::Disconnect { close: *leaving == Leaving::Connection },
             Deed::Rooms { after, limit } => sockets::Deed::Rooms { after: after.as_bytes(), limit: *limit },
+            Deed::Flush(rooms) => {
+                let rooms = rooms.iter().map(|room| format!("{FLUSH}{room}").into());
+                prefixed = std::iter::once(FLUSH.into()).chain(rooms).collect();
+                sockets::Deed::Leave { rooms: names(&prefixed) }
+            }
         };
-        Request::Sockets { audience: self.audience.to_wire(), deed }
+        Request::Sockets { audience: self.audience.to_wire(), deed }.encode()
     }
 
     /// What another node said; `None` if a name is no text.
@@ -91,6 +103,10 @@ impl Order {
         let deed = match deed {
             sockets::Deed::List { after, limit } => Deed::List { after: text(after)?, limit: (*limit).min(PAGE_MAX) },
             sockets::Deed::Join { rooms } => Deed::Join(names(rooms)?),
+            sockets::Deed::Leave { rooms } if rooms.first() == Some(&FLUSH.as_bytes()) => {
+                let rooms = rooms.iter().skip(1).map(|room| text(room.strip_prefix(FLUSH.as_bytes())?));
+                Deed::Flush(rooms.collect::<Option<_>>()?)
+            }
             sockets::Deed::Leave { rooms } => Deed::Leave(names(rooms)?),
             sockets::Deed::Disconnect { close: true } => Deed::Disconnect(Leaving::Connection),
             sockets::Deed::Disconnect { close: false } => Deed::Disconnect(Leaving::Namespace),
@@ -103,7 +119,7 @@ impl Order {
     fn limit(&self) -> usize {
         match &self.deed {
             Deed::List { limit, .. } | Deed::Rooms { limit, .. } => usize::try_from(*limit).unwrap_or(usize::MAX),
-            Deed::Join(_) | Deed::Leave(_) | Deed::Disconnect(_) => 0,
+            Deed::Join(_) | Deed::Leave(_) | Deed::Disconnect(_) | Deed::Flush(_) => 0,
         }
     }
 
@@ -162,14 +178,14 @@ fn ask_others(
     let view = mesh.view();
     let alive = view.members.iter().chain(&view.outside).filter(|member| member.state != MemberState::Down);
     let others = alive.filter(|member| member.node != context.node && order.concerns(context, member.node));
-    let body = order.to_wire().encode();
+    let body = order.encode();
     others.map(|member| (member.name.clone(), mesh.request(member.node, body.clone(), patience))).collect()
 }
 
 /// Gives one node an order whose outcome nobody waits for.
 pub(crate) async fn tell(context: &Context, node: NodeId, order: &Order) {
     if let Some(mesh) = &context.mesh
-        && let Err(error) = mesh.request(node, order.to_wire().encode(), PEER_PATIENCE).await
+        && let Err(error) = mesh.request(node, order.encode(), PEER_PATIENCE).await
     {
         tracing::debug!(%node, %error, "an order did not reach its node");
     }

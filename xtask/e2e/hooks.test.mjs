@@ -2,12 +2,14 @@
 
 import assert from "node:assert/strict";
 import { execFileSync } from "node:child_process";
+import { once } from "node:events";
 import { mkdtempSync, rmSync, writeFileSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { join as path } from "node:path";
 import { after, before, beforeEach, describe, test } from "node:test";
+import { io } from "socket.io-client";
 import { Backend, signature } from "./lib/backend.mjs";
-import { ask, closeAll, connect, done, freshRoom, gets, range, received, refused } from "./lib/client.mjs";
+import { ask, closeAll, closeLater, connect, done, freshRoom, gets, range, received, refused } from "./lib/client.mjs";
 import { starling, startCluster } from "./lib/cluster.mjs";
 import { pause, until } from "./lib/wait.mjs";
 
@@ -234,6 +236,9 @@ allow_join = "nobody"
     await until(async () => (await ask(sockets[0], "x")) === undefined, 6_000, () => "the application to be asked again");
   });
 
+  /** Resolves when the node closes the connection of a client that is still connecting, as it does for a temporary failure. */
+  const closed = () => once(closeLater(io(node.url, { forceNew: true, reconnection: false })).io, "close");
+  const TEMPORARY = ["a closed connection", "a byte now and then"];
   const BAD_ANSWERS = {
     "an error page": (response) => response.writeHead(500).end("oops"),
     "not JSON": (response) => response.end("<html>"),
@@ -249,12 +254,11 @@ allow_join = "nobody"
     for (const [name, answer] of Object.entries(BAD_ANSWERS)) {
       backend.answer = () => answer;
       const start = performance.now();
-      const [why] = await Promise.all([
-        rejection(),
+      await Promise.all([
+        TEMPORARY.includes(name) ? closed() : rejection().then((why) => assert.equal(why.data.code, "backend_error", name)),
         refused(socket, "x", null, "backend_error"),
         refused(other, "room:join", { room: "a" }, "backend_error"),
       ]);
-      assert.equal(why.data.code, "backend_error", name);
       assert.ok(performance.now() - start < 2 * TIMEOUT_MS, `${name} took ${performance.now() - start} ms`);
     }
   });
@@ -279,7 +283,7 @@ allow_join = "nobody"
     const socket = await connect(node.url);
     await backend.stop();
     await refused(socket, "x", null, "backend_error");
-    assert.equal((await rejection()).data.code, "backend_error");
+    await closed();
     await backend.start();
     await until(async () => (await ask(socket, "x")) === undefined, 6_000, () => "the backend to be asked again");
     await connect(node.url);

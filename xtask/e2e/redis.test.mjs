@@ -227,17 +227,17 @@ describe("a cluster of three with a bridge to Redis", () => {
     assert.deepEqual(said.toSorted(), [0, 2, 4, 6, 8]);
   });
 
-  test("a question that names too many rooms for a node is answered all the same, and keeps no server waiting", async () => {
+  test("a question that names many rooms is answered for the clients of the cluster too, and keeps no server waiting", async () => {
     const room = freshRoom();
     const server = await redis.server();
-    await members(room);
+    const here = await members(room);
     const outside = await connect(server.url, { ...WEBSOCKET, auth: { rooms: [room] } });
-    outside.on("question", (answer) => answer("there"));
+    for (const socket of [...here, outside]) socket.on("question", (answer) => answer("there"));
     const many = server.in([room, ...range(0, 64).map(freshRoom)]);
     const start = performance.now();
     const [sockets, answers] = await Promise.all([many.fetchSockets(), many.timeout(PATIENCE_MS).emitWithAck("question")]);
     assert.ok(performance.now() - start < 2_000, `took ${performance.now() - start} ms`);
-    assert.deepEqual([sockets.map(({ id }) => id), answers], [[outside.id], ["there"]]);
+    assert.deepEqual([sockets.length, answers.length], [4, 4]);
   });
 
   test("a server sends clients of the cluster away, where that is allowed", async () => {

@@ -1,81 +1,87 @@
-//! What a backend answers to a hook, and what comes of it (`interface.md` 2).
+//! The backend's reply to a hook call, and what it means for the client.
 //!
-//! Invariants: an answer is read whole before anything is done; a word that is not known here is an error, since it may have
-//! been a refusal; with `error` nothing else counts but `disconnect`; an acknowledgement leaves when the socket is in the rooms
-//! that it was taken into.
+//! A reply is parsed completely before it has any effect. `null` means that a field is absent. An unknown field is an error,
+//! because it may be a misspelt `error`. With `error`, only `disconnect` has an effect.
 
-use std::{time::Duration, vec};
+use std::collections::VecDeque;
 
+use http::StatusCode;
 use protocol::socketio::Args;
 use serde::{Deserialize, Deserializer, de::Error as _};
-use serde_json::value::RawValue;
+use serde_json::{Value, value::RawValue};
 
+use super::actions::{self, Action};
 use crate::{
-    clock, envelope,
-    handler::{Ack, Admission, Code, Decision, Greeting, Identity, Refused, Socket},
+    clock,
+    envelope::{self, Name},
+    handler::{Ack, Admission, Code, Decision, Greeting, Handled, Identity, Refused, Socket},
 };
 
-/// How long it may take to send a socket away.
-const PATIENCE: Duration = Duration::from_secs(2);
-
-/// See the module. Without a word of its own the configuration decides, and an event was handled.
+/// A reply. An empty one leaves a decision to the configuration, and marks an event as handled.
 #[derive(Debug, Default, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub(crate) struct Answer {
     /// The arguments of the client's acknowledgement.
     #[serde(deserialize_with = "args")]
     ack: Option<Args>,
-    emit: Vec<Emit>,
-    join: Vec<String>,
-    leave: Vec<String>,
+    emit: Option<Vec<Emit>>,
+    #[serde(deserialize_with = "names")]
+    join: Option<Vec<Name>>,
+    #[serde(deserialize_with = "names")]
+    leave: Option<Vec<Name>>,
     /// Who the client is.
-    user: Option<String>,
-    /// What others are shown next to the user.
+    user: Option<Name>,
+    /// What other clients see next to the user.
     info: Option<Box<RawValue>>,
     /// Unix seconds at which the client's session ends, and its connection with it.
+    #[serde(deserialize_with = "seconds")]
     expires_at: Option<u64>,
-    /// What later calls about this socket say again.
+    /// Included in later calls about this socket.
     data: Option<Box<RawValue>>,
-    /// It may, whatever the configuration says.
-    allow: bool,
-    error: Option<Refusal>,
-    disconnect: bool,
+    /// Permits the request, whatever the configuration specifies.
+    allow: Option<bool>,
+    #[serde(deserialize_with = "refusal")]
+    error: Option<Refused>,
+    disconnect: Option<bool>,
 }
 
-/// An event for rooms or sockets; without `to` for the socket that was asked about.
+/// An event for rooms or sockets; without `to`, for the socket that the call was about.
 #[derive(Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
 struct Emit {
-    to: Option<Names>,
-    except: Option<Names>,
-    event: String,
+    #[serde(default, deserialize_with = "names")]
+    to: Option<Vec<Name>>,
+    #[serde(default, deserialize_with = "names")]
+    except: Option<Vec<Name>>,
+    event: Name,
     #[serde(default, deserialize_with = "args")]
     args: Option<Args>,
 }
 
-#[derive(Debug, Deserialize)]
-#[serde(untagged)]
-enum Names {
-    One(String),
-    Many(Vec<String>),
-}
-
-#[derive(Debug, Deserialize)]
-#[serde(deny_unknown_fields)]
-struct Refusal {
-    code: String,
-    message: Option<String>,
-}
-
 impl Answer {
-    /// Whether it says no.
+    /// Parses the body of a 2xx response.
+    ///
+    /// Frameworks send no content as an empty body, `null` (FastAPI), `[]` (PHP) or the reason phrase (Express's `sendStatus`).
+    pub(super) fn parse(status: StatusCode, body: &[u8]) -> Result<Answer, serde_json::Error> {
+        let body = body.strip_prefix("\u{feff}".as_bytes()).unwrap_or(body).trim_ascii();
+        let is_reason = status.canonical_reason().is_some_and(|reason| reason.as_bytes() == body);
+        if is_reason || matches!(body, b"" | b"null" | b"[]") {
+            Ok(Answer::default())
+        } else if body.starts_with(b"{") {
+            serde_json::from_slice(body)
+        } else {
+            Err(serde_json::Error::custom("the body is not a JSON object"))
+        }
+    }
+
+    /// Whether it refuses the client's request.
     pub(super) fn refuses(&self) -> bool {
         self.error.is_some()
     }
 
-    /// Whether a client may enter; `so_far` is what is known of it. Who stays nameless must be allowed to.
+    /// The reply to `connect`. `so_far` is the identity from the token or the program; `anonymous` admits clients without a user.
     pub(crate) fn admission(self, so_far: Identity, greeting: Greeting, anonymous: bool) -> Admission {
-        if let Some(why) = self.refusal() {
+        if let Some(why) = self.error {
             return Admission::Refuse(why);
         }
         let identity = self.identity(so_far);
@@ -87,44 +93,39 @@ impl Answer {
         }
         let greeting = move |socket: &mut Socket<'_>| {
             greeting(socket);
-            self.carry_out(socket, |_, _| {});
+            if let Err(running) = actions::run(socket, self.into_actions(None), Handled::Yes) {
+                socket.hold_events(running);
+            }
         };
         Admission::Welcome(identity, Box::new(greeting))
     }
 
-    /// Whether a client may do what it asked for.
+    /// The reply to `join` or `publish`. The decision takes effect after the reply's actions.
     pub(crate) fn decision(self, socket: &mut Socket<'_>) -> Decision {
-        if let Some(why) = self.refusal() {
+        if let Some(why) = &self.error {
             self.dismiss(socket);
-            return Decision::Refuse(why);
+            return Decision::Refuse(why.clone());
         }
-        let allow = self.allow;
+        let decision = if self.allow == Some(true) { Decision::Allow } else { Decision::Default };
         self.set_identity(socket);
-        self.carry_out(socket, |_, _| {});
-        if allow { Decision::Allow } else { Decision::Default }
+        actions::run(socket, self.into_actions(None), decision).unwrap_or_else(Decision::Later)
     }
 
-    /// Answers an event; `silent` makes the acknowledgement if there is no word about that.
-    pub(crate) fn answer(self, socket: &mut Socket<'_>, ack: Option<Ack>, silent: fn(&Socket<'_>) -> String) {
-        if let Some(why) = self.refusal() {
-            socket.refuse(ack, &why);
-            return self.dismiss(socket);
+    /// The reply to an event. `default` makes the acknowledgement if the reply has none.
+    pub(crate) fn answer(
+        self,
+        socket: &mut Socket<'_>,
+        ack: Option<Ack>,
+        default: fn(&Socket<'_>) -> String,
+    ) -> Handled {
+        if let Some(why) = &self.error {
+            socket.refuse(ack, why);
+            self.dismiss(socket);
+            return Handled::Yes;
         }
         self.set_identity(socket);
-        self.carry_out(socket, move |socket, said| {
-            let Some(ack) = ack else { return };
-            if let Err(error) = socket.ack(ack, &said.unwrap_or_else(|| Args::text(silent(socket)))) {
-                complain("ack", &error);
-            }
-        });
-    }
-
-    /// Why not, if so.
-    fn refusal(&self) -> Option<Refused> {
-        self.error.as_ref().map(|Refusal { code, message }| {
-            let message = message.clone().unwrap_or_else(|| "refused by the application".to_owned());
-            Refused::own(code.clone(), message)
-        })
+        let ack = ack.map(|ack| Action::Ack(ack, self.ack.clone(), default));
+        actions::run(socket, self.into_actions(ack), Handled::Yes).unwrap_or_else(Handled::Later)
     }
 
     fn identity(&self, so_far: Identity) -> Identity {
@@ -138,7 +139,7 @@ impl Answer {
         }
     }
 
-    /// Who the client is from now on, if that is said.
+    /// Updates the socket's identity with the fields that the reply has.
     fn set_identity(&self, socket: &mut Socket<'_>) {
         let so_far = socket.identity().cloned().unwrap_or_default();
         if self.user.is_some() || self.info.is_some() || self.expires_at.is_some() {
@@ -148,99 +149,32 @@ impl Answer {
         }
     }
 
-    /// Does everything else, and then the last thing, with what it says to an acknowledgement.
-    fn carry_out(self, socket: &mut Socket<'_>, last: impl FnOnce(&mut Socket<'_>, Option<Args>) + 'static) {
-        let Answer { ack, emit, join: rooms, leave, disconnect, .. } = self;
-        leave.iter().for_each(|room| socket.leave(room));
-        join(socket, rooms.into_iter(), move |socket| {
-            if disconnect {
-                return say_all(socket, emit.into_iter(), move |socket| {
-                    last(socket, ack);
-                    send_away(socket);
-                });
-            }
-            emit.into_iter().for_each(|emit| emit.say(socket, |_| {}));
-            last(socket, ack);
-        });
+    /// The order of the fields is fixed, because many JSON encoders sort keys. Each list keeps its own order.
+    fn into_actions(self, ack: Option<Action>) -> VecDeque<Action> {
+        let leave = self.leave.into_iter().flatten().map(Action::Leave);
+        let join = self.join.into_iter().flatten().map(Action::Join);
+        let emit = self.emit.into_iter().flatten().filter_map(Emit::into_action);
+        let disconnect = (self.disconnect == Some(true)).then_some(Action::Disconnect);
+        leave.chain(join).chain(emit).chain(ack).chain(disconnect).collect()
     }
 
     fn dismiss(&self, socket: &mut Socket<'_>) {
-        if self.disconnect {
-            send_away(socket);
+        if self.disconnect == Some(true) {
+            actions::disconnect(socket);
         }
     }
 }
 
 impl Emit {
-    /// Says it; `then` is called when it was taken, or was not.
-    fn say(self, socket: &mut Socket<'_>, then: impl FnOnce(&mut Socket<'_>) + 'static) {
-        let args = self.args.unwrap_or_else(|| Args::text("[]"));
-        let Some(to) = self.to else {
-            socket.emit(&self.event, &args).unwrap_or_else(|error| complain("emit", &error));
-            return then(socket);
-        };
-        let rooms = to.into_vec();
-        if rooms.is_empty() {
-            // For nobody, which a broadcast without rooms is not.
-            return then(socket);
-        }
-        let except = self.except.map(Names::into_vec).unwrap_or_default();
-        let audience = rooms.iter().fold(socket.broadcast().echo(), |audience, room| audience.to(room));
-        let audience = except.iter().fold(audience, |audience, room| audience.except(room));
-        match audience.publish(&self.event, &args) {
-            Ok(asked) => asked.then(move |socket, _| then(socket)),
-            Err(error) => {
-                complain("emit", &error);
-                then(socket);
-            }
-        }
-    }
-}
-
-impl Names {
-    fn into_vec(self) -> Vec<String> {
-        match self {
-            Names::One(name) => vec![name],
-            Names::Many(names) => names,
-        }
-    }
-}
-
-/// Says one after the other, and then does the rest.
-fn say_all(socket: &mut Socket<'_>, mut all: vec::IntoIter<Emit>, then: impl FnOnce(&mut Socket<'_>) + 'static) {
-    match all.next() {
-        Some(emit) => emit.say(socket, move |socket| say_all(socket, all, then)),
-        None => then(socket),
-    }
-}
-
-/// Sends the socket away behind what it was told, by this answer or over any node.
-fn send_away(socket: &mut Socket<'_>) {
-    let own = socket.id().to_owned();
-    match socket.broadcast().echo().to(&own).disconnect_sockets(false, PATIENCE) {
-        Ok(asked) => asked.then(|socket, reached| {
-            if reached.is_err() {
-                socket.disconnect();
-            }
-        }),
-        Err(_) => socket.disconnect(),
-    }
-}
-
-/// Takes the socket into one room after the other, and then does the rest.
-fn join(socket: &mut Socket<'_>, mut rooms: vec::IntoIter<String>, then: impl FnOnce(&mut Socket<'_>) + 'static) {
-    let Some(room) = rooms.next() else { return then(socket) };
-    match socket.join(&*room) {
-        Ok(asked) => asked.then(move |socket, joined| {
-            if let Err(why) = joined {
-                complain("join", &why);
-            }
-            join(socket, rooms, then);
-        }),
-        Err(error) => {
-            complain("join", &error);
-            join(socket, rooms, then);
-        }
+    /// `None` for an empty `to`: it has no recipients, whereas a broadcast without rooms would reach the whole namespace.
+    fn into_action(self) -> Option<Action> {
+        let (event, args) = (self.event, self.args.unwrap_or_else(|| Args::text("[]")));
+        let Some(mut to) = self.to else { return Some(Action::Emit { event, args }) };
+        let mut except = self.except.unwrap_or_default();
+        // An empty name is the zero value of a string in Go, and matches no room.
+        to.retain(|room| !room.is_empty());
+        except.retain(|room| !room.is_empty());
+        (!to.is_empty()).then_some(Action::Publish { to, except, event, args })
     }
 }
 
@@ -248,12 +182,77 @@ fn join(socket: &mut Socket<'_>, mut rooms: vec::IntoIter<String>, then: impl Fn
 fn args<'de, D: Deserializer<'de>>(from: D) -> Result<Option<Args>, D::Error> {
     let Some(array) = Option::<Box<RawValue>>::deserialize(from)? else { return Ok(None) };
     if !array.get().starts_with('[') {
-        return Err(D::Error::custom("arguments are an array"));
+        return Err(D::Error::custom("`ack` and `args` must be arrays"));
     }
     envelope::from_text(Box::<str>::from(array).into_string().into()).map(Some).map_err(D::Error::custom)
 }
 
-/// An answer that cannot be carried out is the affair of whoever wrote the backend.
-fn complain(what: &str, why: &dyn std::error::Error) {
-    tracing::debug!(what, why = %why, "the backend's answer could not be carried out in full");
+/// Reads one name or a list of names; `null` in a list is skipped.
+fn names<'de, D: Deserializer<'de>>(from: D) -> Result<Option<Vec<Name>>, D::Error> {
+    let Some(value) = Option::<Value>::deserialize(from)? else { return Ok(None) };
+    let values = if let Value::Array(values) = value { values } else { vec![value] };
+    let names = values.into_iter().filter(|value| !value.is_null()).map(Name::deserialize);
+    names.collect::<Result<_, _>>().map(Some).map_err(D::Error::custom)
+}
+
+/// Reads Unix seconds, which may have a fraction.
+fn seconds<'de, D: Deserializer<'de>>(from: D) -> Result<Option<u64>, D::Error> {
+    let Some(number) = Option::<serde_json::Number>::deserialize(from)? else { return Ok(None) };
+    let whole = || std::time::Duration::try_from_secs_f64(number.as_f64()?).ok().map(|time| time.as_secs());
+    number.as_u64().or_else(whole).map(Some).ok_or_else(|| D::Error::custom("`expires_at` must be Unix seconds"))
+}
+
+/// Reads `{code, message}`, or a message alone.
+fn refusal<'de, D: Deserializer<'de>>(from: D) -> Result<Option<Refused>, D::Error> {
+    #[derive(Deserialize)]
+    #[serde(untagged, expecting = "`error` must be a message or an object with `code` and `message`")]
+    enum Error {
+        Message(String),
+        Object { code: Option<Name>, message: Option<String> },
+    }
+    let (code, message) = match Option::deserialize(from)? {
+        None => return Ok(None),
+        Some(Error::Message(message)) => (None, Some(message)),
+        Some(Error::Object { code, message }) => (code, message),
+    };
+    let code = code.map_or_else(|| Code::Forbidden.as_str().to_owned(), String::from);
+    Ok(Some(Refused::own(code, message.unwrap_or_else(|| "refused by the application".to_owned()))))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn parse(body: &str) -> Result<Answer, serde_json::Error> {
+        Answer::parse(StatusCode::CREATED, body.as_bytes())
+    }
+
+    #[test]
+    fn every_way_to_send_nothing_is_an_empty_reply() {
+        let nulls = r#"{"ack":null,"emit":null,"join":null,"leave":null,"user":null,"info":null,"expires_at":null,
+            "data":null,"allow":null,"error":null,"disconnect":null}"#;
+        for body in ["", " \r\n", "null", "[]", "{}", "\u{feff}{}", "Created", nulls] {
+            assert_eq!(format!("{:?}", parse(body).unwrap()), format!("{:?}", Answer::default()), "{body}");
+        }
+    }
+
+    #[test]
+    fn what_may_be_a_refusal_is_never_a_success() {
+        for body in ["false", "Forbidden", "<html>", "[null]", r#"{"eror":{}}"#, r#"{"join":[true]}"#, r#"{"error":1}"#]
+        {
+            assert!(parse(body).is_err(), "{body}");
+        }
+        for (error, code) in [(r#""no""#, "forbidden"), ("{}", "forbidden"), (r#"{"code":403,"detail":1}"#, "403")] {
+            assert_eq!(parse(&format!(r#"{{"error":{error}}}"#)).unwrap().error.unwrap().code.as_str(), code);
+        }
+    }
+
+    #[test]
+    fn numbers_are_names_and_times_may_have_a_fraction() {
+        let answer = parse(r#"{"user":7,"join":[1,null,"a"],"leave":2,"expires_at":1700000000.75}"#).unwrap();
+        assert_eq!((answer.user.as_deref(), answer.expires_at), (Some("7"), Some(1_700_000_000)));
+        let rooms: Vec<String> =
+            [answer.join, answer.leave].into_iter().flatten().flatten().map(String::from).collect();
+        assert_eq!(rooms, ["1", "a", "2"]);
+    }
 }

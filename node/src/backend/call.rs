@@ -6,7 +6,11 @@ use std::fmt::Write as _;
 
 use serde_json::value::RawValue;
 
-use crate::metrics::Label;
+use crate::{
+    envelope::{self, EventName},
+    handler::Event,
+    metrics::Label,
+};
 
 /// One question or event: a JSON object that is being written.
 #[derive(Clone, Debug)]
@@ -39,6 +43,8 @@ impl<K: Label> Call<K> {
 
     /// With what is JSON already.
     pub(crate) fn json(mut self, name: &str, json: &str) -> Self {
+        // The spare bytes keep later fields from doubling the buffer of a large call.
+        self.json.reserve(json.len() + 256);
         // Writing to a string cannot fail.
         let _ = write!(self.json, r#","{name}":{json}"#);
         self
@@ -52,9 +58,21 @@ impl<K: Label> Call<K> {
         }
     }
 
+    /// With the name and the arguments of an event. A numeric name stays a number.
+    pub(crate) fn event(self, event: &Event<'_>) -> Self {
+        let name = EventName::new(event.name(), event.has_numeric_name()).to_json();
+        self.json("event", &name).json("args", &envelope::to_text(&event.args()))
+    }
+
     /// Bytes so far.
     pub(super) fn weight(&self) -> usize {
         self.json.len()
+    }
+
+    /// Appends the whole object to `out`.
+    pub(super) fn append_to(&self, out: &mut String) {
+        out.push_str(&self.json);
+        out.push('}');
     }
 
     /// The whole object.

@@ -1,167 +1,136 @@
-//! What is done for those who ask over Redis: sockets are moved or sent away as far as that is allowed, and old servers get the
-//! answers that they wait for.
+//! Handles the requests of servers and emitters: socket commands, listings, and broadcasts with acknowledgements.
 //!
-//! Invariants: a command is done when all that came before it is with its rooms, and what comes behind it is taken when it is
-//! done, as old servers have it; only in the mode `both` is anybody answered, since only then this node is counted among those
-//! who answer, and then it always answers.
+//! A request starts when the messages before it have been published, and later messages wait for a socket command, as with the
+//! Redis adapter. Servers expect a response from every subscriber of the request channel, so a node that does not lead responds
+//! with an empty result. A request that the leader cannot carry out gets no response, so that its caller sees a timeout.
 
 use std::{borrow::Cow, time::Duration};
 
 use bytes::Bytes;
 use protocol::socketio::Question;
-use serde_json::json;
 
 use super::{
-    Bridge,
-    inbound::Inbound,
+    inbound::{Inbound, admits, decoder_limits, drop_undecodable, event_name},
+    listings::Job,
+    recipients::{Recipients, valid_rooms},
     requests::{self, Command, Request},
+    responses::Responder,
 };
 use crate::{
-    config::{BridgeMode, Commands},
-    handler::{Event, Listing, Reached, Refused, Reply, SocketInfo, Speech},
+    config::Commands,
+    gateway::Progress,
+    handler::{Code, Event, Reached, Refused},
+    log_limit::{excerpt, warn_limited},
     metrics::BridgeDrop,
 };
 
-/// How long nodes may take to do something with sockets, or to tell of them. Servers wait for five seconds.
-const PATIENCE: Duration = Duration::from_secs(4);
-/// How long clients may take to answer, whatever a server says.
-const ANSWERS_MAX: Duration = Duration::from_secs(60);
-/// Sockets that one answer tells about.
-const SOCKETS_MAX: usize = 10_000;
+/// How long nodes may take to run a socket command.
+const COMMAND_TIMEOUT: Duration = Duration::from_secs(4);
+/// The longest timeout that JavaScript's `setTimeout` supports.
+const ACK_TIMEOUT_MAX: Duration = Duration::from_millis(i32::MAX as u64);
 
 impl Inbound<'_> {
-    /// A server or an emitter wants something. Who does not lead has nothing to tell, but may be counted as well.
+    /// Handles a message from the request channel of a namespace.
     pub(super) async fn request(&mut self, namespace: &str, payload: &Bytes, leads: bool) {
         if !payload.starts_with(b"{") {
-            return self.question(namespace, payload, leads);
+            return self.broadcast_with_ack(namespace, payload, leads).await;
         }
         let bridge = self.bridge;
         let Request { uid, rooms, except, command } = match requests::read(payload) {
             Ok(request) => request,
-            Err(error) => {
-                tracing::debug!(namespace, %error, "passed a request from Redis that cannot be read");
-                return bridge.give_up(BridgeDrop::Malformed, u64::from(leads));
+            Err(error) if leads => {
+                warn_limited!(namespace = %excerpt(namespace), why = %excerpt(&error), "dropping a malformed request from Redis");
+                return bridge.give_up(BridgeDrop::Malformed, 1);
             }
+            Err(_) => return,
         };
         if uid.is_some_and(|uid| bridge.is_ours(&uid)) {
             return;
         }
-        if !leads || !bridge.has(namespace) || self.is_questioned_enough() {
-            return bridge.respond(namespace, &command, &[]);
-        }
-        let speech = self.speech(namespace, &rooms, &except);
-        match command {
-            Command::Ids(_) | Command::Rooms(_) | Command::Fetch(_) if bridge.answers() => {
-                let namespace = namespace.to_owned();
-                self.answer_later(async move {
-                    let found = fetch(&speech).await;
-                    // The server waits for us, whatever we know.
-                    bridge.respond(&namespace, &command, found.as_deref().unwrap_or_default());
-                    found.map(drop)
-                });
+        let responder = Responder::new(bridge, namespace);
+        let recipients =
+            (leads && admits(bridge, namespace)).then(|| Recipients::new(bridge, namespace, &rooms, &except));
+        match (&command, recipients.flatten(), responder) {
+            (Command::Join(_) | Command::Leave(_) | Command::Disconnect { .. }, Some(recipients), _) => {
+                self.run_command(&recipients, &command).await;
             }
-            Command::Emit(_) => bridge.respond(namespace, &command, &[]),
-            Command::Join(_) | Command::Leave(_) | Command::Disconnect { .. } => self.carry_out(speech, &command).await,
-            Command::Ids(_) | Command::Rooms(_) | Command::Fetch(_) | Command::Unknown => {}
+            (Command::Ids(_) | Command::Rooms(_) | Command::Fetch(_), Some(recipients), Some(responder)) => {
+                bridge.listings.ready().await;
+                bridge.listings.send(Job { command, sockets: recipients.all(), responder, bytes: payload.len() });
+            }
+            (_, _, Some(responder)) => {
+                requests::answer(&command, &[]).into_iter().for_each(|body| responder.send(body));
+            }
+            (_, _, None) => {}
         }
     }
 
-    async fn carry_out(&mut self, speech: Speech, command: &Command) {
-        let Commands { join, leave, disconnect } = self.bridge.settings().commands;
-        // It comes behind what was acknowledged.
-        self.settle_open().await;
-        let done: Reply<Reached> = match command {
-            Command::Join(rooms) if join => speech.sockets_join(&refs(rooms), PATIENCE),
-            Command::Leave(rooms) if leave => speech.sockets_leave(&refs(rooms), PATIENCE),
-            Command::Disconnect { close } if disconnect => speech.disconnect_sockets(*close, PATIENCE),
-            Command::Join(_) | Command::Leave(_) | Command::Disconnect { .. } => {
-                return self.bridge.give_up(BridgeDrop::Forbidden, 1);
-            }
+    async fn run_command(&mut self, recipients: &Recipients, command: &Command) {
+        let bridge = self.bridge;
+        let Commands { join, leave, disconnect } = bridge.settings().commands;
+        let (name, allowed, rooms) = match command {
+            Command::Join(rooms) => ("join", join, valid_rooms(bridge, rooms)),
+            Command::Leave(rooms) => ("leave", leave, valid_rooms(bridge, rooms)),
+            Command::Disconnect { .. } => ("disconnect", disconnect, Vec::new()),
             Command::Ids(_) | Command::Rooms(_) | Command::Fetch(_) | Command::Emit(_) | Command::Unknown => return,
         };
-        let outcome = done.await.map(drop);
-        self.count(outcome);
+        if !allowed {
+            warn_limited!(command = name, "dropping a command from Redis that bridge.redis.commands does not list");
+            return bridge.give_up(BridgeDrop::Forbidden, 1);
+        }
+        let rooms: Vec<&str> = rooms.iter().map(|room| &**room).collect();
+        self.settle_open().await;
+        for (sockets, _) in recipients.parts() {
+            sockets.ready(&bridge.context).await;
+            let done = if let Command::Disconnect { close } = command {
+                sockets.disconnect_sockets(*close, COMMAND_TIMEOUT)
+            } else if matches!(command, Command::Join(_)) {
+                sockets.sockets_join(&rooms, COMMAND_TIMEOUT)
+            } else {
+                sockets.sockets_leave(&rooms, COMMAND_TIMEOUT)
+            };
+            bridge.count(done.await.and_then(|reached| completed(&reached)));
+        }
     }
 
-    /// A server wants an answer from each client.
-    fn question(&mut self, namespace: &str, payload: &Bytes, leads: bool) {
+    /// Forwards the number of clients and each acknowledgement as they arrive, so that the caller gets partial results too.
+    async fn broadcast_with_ack(&mut self, namespace: &str, payload: &Bytes, leads: bool) {
         let bridge = self.bridge;
-        let Question { id, timeout_ms, broadcast } = match Question::decode(payload, &bridge.context.settings().decoder)
-        {
+        let Question { id, timeout_ms, broadcast } = match Question::decode(payload, &decoder_limits(bridge)) {
             Ok(question) => question,
-            Err(error) => {
-                tracing::debug!(%error, "passed a question from Redis that cannot be read");
-                return bridge.give_up(BridgeDrop::Malformed, u64::from(leads));
-            }
+            Err(error) if leads => return drop_undecodable(bridge, &bridge.channels.request(namespace), &error),
+            Err(_) => return,
         };
         if bridge.is_ours(&broadcast.uid) {
             return;
         }
-        // What was decoded has a name.
-        let name = broadcast.args.event_name().unwrap_or_default();
-        let allowed = broadcast.nsp == namespace && bridge.has(namespace) && bridge.context.names.event(&name).is_ok();
-        if !leads || !allowed || self.is_questioned_enough() {
-            bridge.give_up(BridgeDrop::Forbidden, u64::from(leads && !allowed));
-            return bridge.respond_asked(namespace, &id, 0);
-        }
-        let args = Event::new(Cow::Borrowed(&name), &broadcast.args).args();
-        // The server stops listening at its own timeout.
-        let timeout = Duration::from_millis(timeout_ms).min(ANSWERS_MAX) * 4 / 5;
-        let speech = self.speech(namespace, &broadcast.rooms, &broadcast.except);
-        let asked = speech.ask(&name, &args, timeout);
-        let namespace = namespace.to_owned();
-        self.answer_later(async move {
-            let answers = asked.await;
-            bridge.respond_asked(&namespace, &id, answers.as_ref().map_or(0, |answers| answers.asked));
-            let answers = answers?;
-            if bridge.answers() {
-                for answer in &answers.answers {
-                    bridge.publish_now(&bridge.channels.response(&namespace), &Question::answer(&id, answer));
-                }
-            }
-            Ok(())
-        });
+        let responder = Responder::new(bridge, namespace);
+        let respond = move |progress| match (&responder, progress) {
+            (Some(responder), Progress::Counted(clients)) => responder.send(requests::client_count(&id, clients)),
+            (Some(responder), Progress::Reply(args)) => responder.send(Question::answer(&id, &args)),
+            (None, _) => {}
+        };
+        let is_for_us = leads && broadcast.nsp == namespace && admits(bridge, namespace);
+        let recipients = is_for_us.then(|| Recipients::new(bridge, namespace, &broadcast.rooms, &broadcast.except));
+        let Some(recipients) = recipients.flatten() else { return respond(Progress::Counted(0)) };
+        let Some(name) = event_name(bridge, &broadcast) else { return };
+        let event = Event::new(Cow::Borrowed(&name), &broadcast.args);
+        let clients = recipients.all().numeric_event(event.has_numeric_name());
+        self.settle_open().await;
+        clients.ready(&bridge.context).await;
+        let timeout = Duration::from_millis(timeout_ms).min(ACK_TIMEOUT_MAX);
+        bridge.count(clients.ask_streaming(&name, &event.args(), timeout, respond).await);
     }
 }
 
-impl Bridge {
-    /// Whether servers count this node among those who answer.
-    fn answers(&self) -> bool {
-        self.settings().mode == BridgeMode::Both
-    }
-
-    fn respond(&self, namespace: &str, command: &Command, sockets: &[SocketInfo]) {
-        if let (true, Some(answer)) = (self.answers(), requests::answer(command, sockets)) {
-            self.publish_now(&self.channels.response(namespace), answer.as_bytes());
-        }
-    }
-
-    /// Says how many clients a question went to.
-    fn respond_asked(&self, namespace: &str, id: &str, clients: usize) {
-        if self.answers() {
-            let answer = json!({"type": 8, "requestId": id, "clientCount": clients}).to_string();
-            self.publish_now(&self.channels.response(namespace), answer.as_bytes());
-        }
-    }
-}
-
-fn refs(names: &[bytestring::ByteString]) -> Vec<&str> {
-    names.iter().map(|name| &**name).collect()
-}
-
-/// All sockets that are meant, or the first `SOCKETS_MAX`.
-async fn fetch(speech: &Speech) -> Result<Vec<SocketInfo>, Refused> {
-    let (mut sockets, mut after) = (Vec::new(), String::new());
-    loop {
-        let page = speech.clone().fetch_sockets(Listing { after: &after, ..Listing::default() }, PATIENCE).await?;
-        sockets.extend(page.sockets);
-        match page.next {
-            Some(next) if sockets.len() < SOCKETS_MAX => after = next,
-            Some(_) => {
-                tracing::warn!(count = page.count, "an old server is told about the first {SOCKETS_MAX} sockets only");
-                return Ok(sockets);
-            }
-            None => return Ok(sockets),
-        }
+/// Fails if a command did not take effect for all of its sockets.
+fn completed(reached: &Reached) -> Result<(), Refused> {
+    let Reached { refused, unheard, .. } = reached;
+    if !unheard.is_empty() {
+        Err(Refused::new(Code::Timeout, format!("these nodes did not confirm a command: {}", unheard.join(", "))))
+    } else if *refused > 0 {
+        Err(Refused::new(Code::LimitReached, format!("{refused} joins were refused (see limits.rooms_per_socket)")))
+    } else {
+        Ok(())
     }
 }

@@ -53,6 +53,11 @@ impl Channels {
         format!("{}-response#{namespace}#", self.prefix)
     }
 
+    /// A key that is never set. Writing to it shows whether Redis is a replica.
+    pub(crate) fn probe(&self) -> String {
+        format!("{}probe", self.words)
+    }
+
     /// The key that remembers the id of a message which went out.
     pub(crate) fn id(&self, namespace: &str, room: &str, id: &str) -> String {
         format!("{}-starling#{namespace}#{room}#{id}", self.prefix)

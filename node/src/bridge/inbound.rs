@@ -1,80 +1,74 @@
-//! What is done with messages that Redis brings, by whoever leads.
+//! Publishes the messages that the leading node receives from Redis.
 //!
-//! Invariants: nobody who writes to Redis is trusted: names, sizes and depths have the limits of clients, namespaces must be
-//! allowed, and the rest is counted and passed; messages to one room are published in the order in which they came; at most
-//! `OPEN_MAX` are on the way to their rooms, and none is begun while the thread of its room has too much to do.
+//! Writers to Redis are not trusted: names, sizes and depths have the limits of clients, and what breaks them is counted, logged
+//! and dropped. Messages to one room are published in the order in which they came. Unacknowledged publishes are bounded; at the
+//! bound the bridge stops reading, and messages wait in Redis.
 
-use std::{borrow::Cow, collections::VecDeque, pin::Pin};
+use std::{borrow::Cow, collections::VecDeque};
 
 use bytes::Bytes;
 use bytestring::ByteString;
-use futures_util::{StreamExt, stream::FuturesUnordered};
-use mesh::room::RoomKey;
-use protocol::socketio::Broadcast;
+use protocol::socketio::{Broadcast, DecodeError, DecoderLimits};
 
-use super::{Bridge, plain};
+use super::{Bridge, plain, recipients::Recipients};
 use crate::{
-    gateway::EVERYONE,
-    handler::{Event, Published, Refused, Reply, Speech},
-    metrics::{BridgeDrop, Direction},
+    handler::{Event, Published, Reply},
+    log_limit::{excerpt, warn_limited},
+    metrics::BridgeDrop,
 };
 
-/// Messages whose rooms have not answered.
-const OPEN_MAX: usize = 1_024;
-/// Bytes that are kept for later.
+/// Unacknowledged publishes, one per room of a message. A single message may exceed this and the next limit.
+const OPEN_COPIES_MAX: usize = 1_024;
+/// Their bytes.
+const OPEN_BYTES_MAX: usize = 16 * 1024 * 1024;
+/// Bytes that have been read from Redis but not yet published.
 const KEPT_BYTES_MAX: usize = 16 * 1024 * 1024;
-/// Questions of servers that are being answered; half of what a shard lets one speaker ask.
-const QUESTIONS_MAX: usize = 16;
+/// Bytes that a message may have besides its event, mostly for the names of rooms.
+const ENVELOPE_BYTES_MAX: usize = 1024 * 1024;
 
-type Question<'b> = Pin<Box<dyn Future<Output = Result<(), Refused>> + 'b>>;
-
-/// See the module.
+/// The messages between Redis and their rooms.
 pub(super) struct Inbound<'b> {
     pub(super) bridge: &'b Bridge,
-    /// Messages and requests by their channels, in the order in which they came.
+    /// Messages and requests with their channels, in the order in which they came.
     kept: VecDeque<(ByteString, Bytes)>,
-    /// Bytes of `kept`.
     kept_bytes: usize,
-    /// What is on its way to its rooms, in the same order.
-    open: VecDeque<Reply<Published>>,
-    questions: FuturesUnordered<Question<'b>>,
+    /// Unacknowledged messages, in the same order.
+    open: VecDeque<Open>,
+    open_copies: usize,
+    open_bytes: usize,
+}
+
+struct Open {
+    outcome: Reply<Published>,
+    copies: usize,
+    bytes: usize,
 }
 
 impl<'b> Inbound<'b> {
     pub(super) fn new(bridge: &'b Bridge) -> Inbound<'b> {
-        Inbound {
-            bridge,
-            kept: VecDeque::new(),
-            kept_bytes: 0,
-            open: VecDeque::new(),
-            questions: FuturesUnordered::new(),
-        }
+        Inbound { bridge, kept: VecDeque::new(), kept_bytes: 0, open: VecDeque::new(), open_copies: 0, open_bytes: 0 }
     }
 
     /// Whether nothing more should be read.
     pub(super) fn is_full(&self) -> bool {
-        self.open.len() >= OPEN_MAX || self.kept_bytes >= KEPT_BYTES_MAX
+        self.open_copies >= OPEN_COPIES_MAX || self.kept_bytes >= KEPT_BYTES_MAX
     }
 
-    /// Whether all messages that came are with their rooms.
+    /// Whether all messages so far are acknowledged.
     pub(super) fn is_idle(&self) -> bool {
         self.kept.is_empty() && self.open.is_empty()
     }
 
-    /// Keeps something until `take_kept`.
+    /// Keeps a message until `take_kept`.
     pub(super) fn keep(&mut self, channel: ByteString, payload: Bytes) {
         self.kept_bytes += payload.len();
         self.kept.push_back((channel, payload));
     }
 
-    /// Takes all that was kept.
+    /// Processes all kept messages.
     pub(super) async fn take_kept(&mut self) {
         while let Some((channel, payload)) = self.kept.pop_front() {
             self.kept_bytes -= payload.len();
-            while self.open.len() >= OPEN_MAX {
-                let outcome = published(&mut self.open).await;
-                self.count(outcome);
-            }
             match self.bridge.channels.asked(&channel) {
                 Some(namespace) => self.request(namespace, &payload, true).await,
                 None => self.take(&channel, &payload).await,
@@ -82,42 +76,21 @@ impl<'b> Inbound<'b> {
         }
     }
 
-    /// Whether no more questions are taken: messages must not wait for clients that do not answer.
-    pub(super) fn is_questioned_enough(&self) -> bool {
-        self.questions.len() >= QUESTIONS_MAX
-    }
-
-    /// Waits until something has its outcome; never returns while there is nothing. Cancel safe.
+    /// Waits for the outcome of the oldest message; never returns while there is none. Cancel safe.
     pub(super) async fn settle(&mut self) {
-        tokio::select! {
-            outcome = published(&mut self.open) => self.count(outcome),
-            Some(outcome) = self.questions.next() => self.count(outcome),
-        }
+        let Some(oldest) = self.open.front_mut() else { return std::future::pending().await };
+        let outcome = (&mut oldest.outcome).await;
+        self.open_copies -= oldest.copies;
+        self.open_bytes -= oldest.bytes;
+        self.open.pop_front();
+        self.bridge.count(outcome.map(drop));
     }
 
-    /// Waits until every message that came so far is with its rooms.
+    /// Waits until every message so far is acknowledged.
     pub(super) async fn settle_open(&mut self) {
         while !self.open.is_empty() {
-            let outcome = published(&mut self.open).await;
-            self.count(outcome);
+            self.settle().await;
         }
-    }
-
-    pub(super) fn count(&self, outcome: Result<(), Refused>) {
-        match outcome {
-            Ok(()) => {
-                self.bridge.context.metrics.bridge_messages.of(Direction::In).inc();
-            }
-            Err(why) => {
-                tracing::debug!(%why, "something from Redis had no effect");
-                self.bridge.give_up(BridgeDrop::Refused, 1);
-            }
-        }
-    }
-
-    /// Works on a question beside the messages that follow it.
-    pub(super) fn answer_later(&mut self, question: impl Future<Output = Result<(), Refused>> + 'b) {
-        self.questions.push(Box::pin(question));
     }
 
     async fn take(&mut self, channel: &str, payload: &Bytes) {
@@ -125,50 +98,84 @@ impl<'b> Inbound<'b> {
         let plain = bridge.settings().channels.iter().find(|plain| plain.name == channel);
         let read = match plain {
             Some(plain) => plain::read(payload, &plain.namespace, &bridge.context.settings().decoder),
-            None => Broadcast::decode(payload, &bridge.context.settings().decoder),
+            None => Broadcast::decode(payload, &decoder_limits(bridge)),
         };
         match read {
             // Clients here have it already.
             Ok(broadcast) if bridge.is_ours(&broadcast.uid) => {}
-            // Redis may let somebody write to the channels of one namespace only.
+            // A Redis user may be restricted to the channels of one namespace.
             Ok(broadcast) if plain.is_none() && !bridge.channels.is_of(channel, &broadcast.nsp) => {
+                warn_limited!(channel = %excerpt(channel), "dropping a message from Redis that is for another channel's namespace");
                 bridge.give_up(BridgeDrop::Forbidden, 1);
             }
-            Ok(broadcast) => self.publish(&broadcast).await,
-            Err(error) => {
-                tracing::debug!(channel, %error, "passed a message from Redis that cannot be read");
-                bridge.give_up(BridgeDrop::Malformed, 1);
-            }
+            Ok(broadcast) if admits(bridge, &broadcast.nsp) => self.publish(&broadcast).await,
+            Ok(_) => {}
+            Err(error) => drop_undecodable(bridge, channel, &error),
         }
     }
 
     async fn publish(&mut self, broadcast: &Broadcast) {
-        let context = &self.bridge.context;
-        // What was decoded has a name.
-        let name = broadcast.args.event_name().unwrap_or_default();
-        if !self.bridge.has(&broadcast.nsp) || context.names.event(&name).is_err() {
-            return self.bridge.give_up(BridgeDrop::Forbidden, 1);
+        let Some(name) = event_name(self.bridge, broadcast) else { return };
+        let Some(recipients) = Recipients::new(self.bridge, &broadcast.nsp, &broadcast.rooms, &broadcast.except) else {
+            return self.bridge.count(Ok(()));
+        };
+        let event = Event::new(Cow::Borrowed(&name), &broadcast.args);
+        let args = event.args();
+        for (speech, rooms) in recipients.parts() {
+            let copies = rooms.len().max(1);
+            let bytes = copies * args.weight();
+            while !self.open.is_empty()
+                && (self.open_copies + copies > OPEN_COPIES_MAX || self.open_bytes + bytes > OPEN_BYTES_MAX)
+            {
+                self.settle().await;
+            }
+            speech.ready(&self.bridge.context).await;
+            let speech = if broadcast.volatile { speech.volatile() } else { speech };
+            let outcome = speech.numeric_event(event.has_numeric_name()).publish(&name, &args);
+            self.open.push_back(Open { outcome, copies, bytes });
+            self.open_copies += copies;
+            self.open_bytes += bytes;
         }
-        let first = RoomKey::new(&broadcast.nsp, broadcast.rooms.first().map_or(EVERYONE, |room| room));
-        context.shards[usize::from(context.shard_of_slot(first.slot()))].ready().await;
-        let speech = self.speech(&broadcast.nsp, &broadcast.rooms, &broadcast.except);
-        let speech = if broadcast.volatile { speech.volatile() } else { speech };
-        let args = Event::new(Cow::Borrowed(&name), &broadcast.args).args();
-        self.open.push_back(speech.publish(&name, &args));
-    }
-
-    /// To the members of these rooms, but not of those.
-    pub(super) fn speech(&self, namespace: &str, rooms: &[ByteString], except: &[ByteString]) -> Speech {
-        let speech = self.bridge.node.of(namespace).bridged();
-        let speech = rooms.iter().fold(speech, |speech, room| speech.to(room));
-        except.iter().fold(speech, |speech, room| speech.except(room))
     }
 }
 
-/// The outcome of the oldest; never returns while there is none. Cancel safe.
-async fn published(open: &mut VecDeque<Reply<Published>>) -> Result<(), Refused> {
-    let Some(oldest) = open.front_mut() else { return std::future::pending().await };
-    let outcome = oldest.await;
-    open.pop_front();
-    outcome.map(drop)
+/// The limits of clients, with room for the envelope. The event's own size is checked when it is published.
+pub(super) fn decoder_limits(bridge: &Bridge) -> DecoderLimits {
+    let limits = bridge.context.settings().decoder;
+    DecoderLimits { bytes: limits.bytes + ENVELOPE_BYTES_MAX, ..limits }
+}
+
+/// Whether a namespace is bridged; if not, the message is counted as dropped.
+pub(super) fn admits(bridge: &Bridge, namespace: &str) -> bool {
+    let bridged = bridge.has(namespace);
+    if !bridged {
+        bridge.give_up(BridgeDrop::Forbidden, 1);
+        warn_limited!(
+            namespace = %excerpt(namespace),
+            "dropping a message from Redis for a namespace without a [[namespace]] or outside bridge.redis.namespaces"
+        );
+    }
+    bridged
+}
+
+/// The name of a broadcast's event; `None`, and counted as dropped, if it is invalid or reserved.
+pub(super) fn event_name<'a>(bridge: &Bridge, broadcast: &'a Broadcast) -> Option<Cow<'a, str>> {
+    // What was decoded has a name.
+    let name = broadcast.args.event_name().unwrap_or_default();
+    let Err(why) = bridge.context.names.event(&name) else { return Some(name) };
+    bridge.give_up(BridgeDrop::Forbidden, 1);
+    warn_limited!(%why, "dropping an event from Redis because of its name (socketio.builtin_prefix, limits.name_bytes)");
+    None
+}
+
+/// Counts and logs a message that could not be decoded.
+pub(super) fn drop_undecodable(bridge: &Bridge, channel: &str, error: &DecodeError) {
+    let (channel, why) = (excerpt(channel), excerpt(error));
+    if matches!(error, DecodeError::TooLarge { .. }) {
+        bridge.give_up(BridgeDrop::TooLarge, 1);
+        warn_limited!(%channel, "dropping a message from Redis that exceeds socketio.max_payload");
+    } else {
+        bridge.give_up(BridgeDrop::Malformed, 1);
+        warn_limited!(%channel, %why, "dropping a message from Redis that is malformed or exceeds limits.json_depth, limits.attachments or limits.name_bytes");
+    }
 }

@@ -1,6 +1,6 @@
 //! One connection to Redis: opened, signed in, and given up when it is silent.
 //!
-//! Invariants: no call takes longer than `SILENCE_MAX`, except `next`, whose caller also calls `ping`; the password is read
+//! Invariants: no call waits longer than `SILENCE_MAX` without progress, except `next`, whose caller also calls `ping`; the password is read
 //! for each connection, so that a new one needs no restart, and is in no message.
 
 use std::{
@@ -23,7 +23,8 @@ use super::resp::{NotRedis, Part, Replies, Reply, put_command};
 use crate::{
     clock,
     config::{Redis, RedisUrl, read_password_file},
-    http_client::{roots, tls},
+    http_client::tls,
+    log_limit::excerpt,
 };
 
 /// How long Redis may say nothing; it is asked for a sign every second.
@@ -33,6 +34,8 @@ const SILENCE_MAX: Duration = Duration::from_secs(5);
 const SIGN_MAX: Duration = Duration::from_millis(100);
 /// Bytes that are read at once.
 const READ_BYTES: usize = 16 * 1024;
+/// Bytes that Redis must accept within `SILENCE_MAX`.
+const WRITE_BYTES: usize = 256 * 1024;
 
 /// Why there is no connection any more.
 #[derive(Debug, thiserror::Error)]
@@ -49,6 +52,14 @@ pub(crate) enum LinkError {
     /// Redis does not do what every bridge needs.
     #[error("Redis refuses: {0}")]
     Refused(String),
+    /// Redis ended the connection.
+    #[error(
+        "Redis closed the connection (it restarted, or a message or backlog exceeded its client-output-buffer-limit)"
+    )]
+    Closed,
+    /// What is published there does not reach the primary's subscribers.
+    #[error("Redis is a replica (READONLY); bridge.redis.url must lead to the primary")]
+    Replica,
     /// A file that is needed for it cannot serve.
     #[error("{0}")]
     File(String),
@@ -101,8 +112,8 @@ impl Link {
         let mut command = Vec::new();
         put_command(&mut command, words);
         self.say(&command).await?;
-        match self.next().await?.first() {
-            Some(Part::Error(why)) => Err(LinkError::Refused(String::from_utf8_lossy(why).into_owned())),
+        match timeout(SILENCE_MAX, self.next()).await.map_err(|_| LinkError::Silent)??.first() {
+            Some(Part::Error(why)) => Err(LinkError::Refused(excerpt(&String::from_utf8_lossy(why)))),
             Some(_) | None => Ok(()),
         }
     }
@@ -117,6 +128,11 @@ impl Link {
         }
     }
 
+    /// Changes the limit for parts of replies.
+    pub(crate) fn set_limit(&mut self, limit: usize) {
+        self.replies.set_limit(limit);
+    }
+
     /// The next reply, if it came with the one before it.
     pub(crate) fn next_here(&mut self) -> Result<Option<Reply>, LinkError> {
         Ok(self.replies.poll()?)
@@ -129,7 +145,7 @@ impl Link {
             buffer.reserve(READ_BYTES);
         }
         if self.stream.read_buf(buffer).await? == 0 {
-            return Err(io::Error::from(io::ErrorKind::UnexpectedEof).into());
+            return Err(LinkError::Closed);
         }
         self.heard = clock::now();
         Ok(())
@@ -137,11 +153,14 @@ impl Link {
 
     /// Sends commands. Not cancel safe: after that the connection is of no use.
     pub(crate) async fn say(&mut self, commands: &[u8]) -> Result<(), LinkError> {
-        let sent = timeout(SILENCE_MAX, async {
-            self.stream.write_all(commands).await?;
-            self.stream.flush().await
-        });
-        sent.await.map_err(|_| LinkError::Silent)?.map_err(LinkError::Io)
+        for chunk in commands.chunks(WRITE_BYTES) {
+            timeout(SILENCE_MAX, self.stream.write_all(chunk)).await.map_err(|_| LinkError::Silent)??;
+            if chunk.len() == WRITE_BYTES {
+                // Redis cannot reply in the middle of a large command, but it is evidently reading.
+                self.heard = clock::now();
+            }
+        }
+        Ok(timeout(SILENCE_MAX, self.stream.flush()).await.map_err(|_| LinkError::Silent)??)
     }
 
     /// Asks for a sign of life, or gives up a connection that gave none.
@@ -163,6 +182,6 @@ async fn connect(url: &RedisUrl, ca_file: Option<&Path>) -> Result<Box<dyn Strea
     }
     let host = url.host.trim_matches(['[', ']']).to_owned();
     let name = ServerName::try_from(host).map_err(|error| LinkError::File(error.to_string()))?;
-    let tls = roots(ca_file).and_then(tls).map_err(LinkError::File)?;
+    let tls = tls(ca_file).map_err(LinkError::File)?;
     Ok(Box::new(TlsConnector::from(Arc::new(tls)).connect(name, tcp).await?))
 }

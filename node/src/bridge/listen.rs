@@ -11,27 +11,30 @@ use tokio::time::{Instant as Deadline, MissedTickBehavior, interval, sleep_until
 
 use super::{
     Bridge, Half, Pauses,
-    inbound::Inbound,
+    inbound::{Inbound, decoder_limits},
     lead::{Lead, Output, Word},
     link::{Link, LinkError},
     resp::{Part, Reply, put_command},
 };
-use crate::{clock, config::BridgeMode, departure::Urgency, metrics::BridgeDrop};
+use crate::{
+    clock,
+    config::BridgeMode,
+    departure::Urgency,
+    log_limit::{excerpt, warn_limited},
+    metrics::BridgeDrop,
+};
 
-/// Bytes of a message around its event: names of rooms, and who is left out.
-const AROUND_MAX: usize = 64 * 1024;
 /// What Redis is asked to repeat when all subscriptions are made.
 const LISTENING: &str = "listening";
 
 /// Hears for as long as the node lives.
 pub(super) async fn run(bridge: &Bridge) {
-    let limit = bridge.context.settings().decoder.bytes + AROUND_MAX;
     let mut lead = Lead::new(bridge.uid.clone());
     let mut inbound = Inbound::new(bridge);
     let (mut pauses, mut led) = (Pauses::new(), false);
     loop {
         let name = format!("starling-{}-hears", bridge.context.settings().config.cluster.node);
-        let error = match Link::open(bridge.settings(), &bridge.url, &name, limit).await {
+        let error = match Link::open(bridge.settings(), &bridge.url, &name, decoder_limits(bridge).bytes).await {
             Ok(link) => {
                 let mut ear = Ear { bridge, link, lead: &mut lead, inbound: &mut inbound, owes: false };
                 let Err(error) = ear.hear(led).await;
@@ -83,7 +86,12 @@ impl Ear<'_, '_> {
                 }
                 () = self.inbound.settle() => {}
                 () = sleep_until(due.unwrap_or_else(Deadline::now)), if due.is_some() => {}
-                _ = second.tick() => self.link.ping().await?,
+                _ = second.tick() => {
+                    // A reload may change socketio.max_payload.
+                    self.link.set_limit(decoder_limits(self.bridge).bytes);
+                    self.link.ping().await?;
+                }
+                () = self.bridge.failed_over.notified() => return Err(LinkError::Replica),
                 () = &mut leaving, if !self.lead.is_leaving() => self.lead.leave(clock::now()),
             }
         }
@@ -133,7 +141,10 @@ impl Ear<'_, '_> {
         let mut channels: Vec<String> = settings.channels.iter().map(|channel| channel.name.clone()).collect();
         if settings.mode == BridgeMode::Both {
             channels.extend(self.bridge.namespaces().iter().map(|namespace| names.request(namespace)));
-        } else {
+        }
+        // Commands must also arrive for namespaces that match a `*` pattern, and so have no subscription of their own.
+        let has_patterns = self.bridge.context.settings().config.namespaces.iter().any(|one| one.name.contains('*'));
+        if settings.mode != BridgeMode::Both || has_patterns {
             patterns.push(names.requests());
         }
         (patterns, channels)
@@ -163,10 +174,14 @@ impl Ear<'_, '_> {
                 self.message(channel, payload).await;
             }
             [Part::Bytes(kind), _, Part::Bytes(channel), payload] if kind == "pmessage" => {
-                self.message(channel, payload).await;
+                // A request for a namespace with a subscription of its own also comes as a `message`.
+                let requested = std::str::from_utf8(channel).ok().and_then(|name| self.bridge.channels.asked(name));
+                if !requested.is_some_and(|namespace| self.bridge.responds_in(namespace)) {
+                    self.message(channel, payload).await;
+                }
             }
             // A bridge that hears only some of it would pass for a good one.
-            [Part::Error(why)] => return Err(LinkError::Refused(String::from_utf8_lossy(why).into_owned())),
+            [Part::Error(why)] => return Err(LinkError::Refused(excerpt(&String::from_utf8_lossy(why)))),
             _ => {}
         }
         Ok(())
@@ -176,8 +191,14 @@ impl Ear<'_, '_> {
     async fn message(&mut self, channel: &Bytes, payload: &Part) {
         let (channel, payload) = match (ByteString::try_from(channel.clone()), payload) {
             (Ok(channel), Part::Bytes(payload)) => (channel, payload),
-            (Ok(_), Part::TooLarge(_)) => return self.bridge.give_up(BridgeDrop::TooLarge, 1),
-            (Ok(_) | Err(_), _) => return self.bridge.give_up(BridgeDrop::Malformed, 1),
+            (Ok(channel), Part::TooLarge(bytes)) => {
+                warn_limited!(channel = %excerpt(&channel), bytes, "dropping a message from Redis that exceeds socketio.max_payload");
+                return self.bridge.give_up(BridgeDrop::TooLarge, 1);
+            }
+            (Ok(_) | Err(_), _) => {
+                warn_limited!("dropping a message from Redis whose channel name is not UTF-8");
+                return self.bridge.give_up(BridgeDrop::Malformed, 1);
+            }
         };
         if channel == self.bridge.channels.words() {
             self.word(payload);
@@ -192,6 +213,7 @@ impl Ear<'_, '_> {
     fn word(&mut self, payload: &[u8]) {
         let said = std::str::from_utf8(payload).ok().and_then(|said| said.split_once(' '));
         let Some((word, by)) = said.and_then(|(word, by)| Some((Word::read(word)?, by))) else {
+            warn_limited!("ignoring a malformed message on the Redis channel in which nodes elect their leader");
             return self.bridge.give_up(BridgeDrop::Malformed, 1);
         };
         if self.bridge.is_peer(by) {

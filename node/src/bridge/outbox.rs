@@ -1,6 +1,6 @@
 //! Commands that wait for Redis.
 //!
-//! Invariants: what waits is at most `BYTES_MAX`, and of more the oldest is given up (reliability.md 3, P29); urgent commands go
+//! Invariants: what waits is bounded in bytes, and beyond that the oldest message is dropped; urgent commands go
 //! first and do not outlive a connection: what they say would no longer be true.
 
 use std::collections::VecDeque;
@@ -9,37 +9,46 @@ use bytes::{BufMut, Bytes, BytesMut};
 
 use super::resp::put_command;
 
-/// Bytes that may wait while Redis cannot be reached.
-const BYTES_MAX: usize = 16 * 1024 * 1024;
 /// Bytes that are sent at once.
 const BATCH_BYTES: usize = 64 * 1024;
 
 /// What a command is, for whoever counts its answer.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Kind {
-    /// Something that clients published.
-    Message,
+    /// A message that clients published, with its command.
+    Message(Bytes),
     /// What nodes and servers tell each other.
     Urgent,
+    /// A health check of the connection.
+    Check,
 }
 
-/// See the module.
+impl Kind {
+    /// The command, if this is a message.
+    pub(crate) fn into_message(self) -> Option<Bytes> {
+        if let Kind::Message(command) = self { Some(command) } else { None }
+    }
+}
+
+/// The queue of commands for Redis.
 #[derive(Debug, Default)]
 pub(crate) struct Outbox {
     urgent: VecDeque<Bytes>,
     messages: VecDeque<Bytes>,
     /// Of `messages`.
     bytes: usize,
+    urgent_bytes: usize,
 }
 
 impl Outbox {
-    /// Adds a message; how many others were given up for it.
-    pub(crate) fn push(&mut self, words: &[&[u8]]) -> u64 {
+    /// Adds a message; returns how many older ones were dropped to stay within `bytes_max`.
+    pub(crate) fn push(&mut self, words: &[&[u8]], bytes_max: usize) -> u64 {
         let command = command(words);
         self.bytes += command.len();
         self.messages.push_back(command);
         let mut given_up = 0;
-        while self.bytes > BYTES_MAX
+        while self.bytes > bytes_max
+            && self.messages.len() > 1
             && let Some(oldest) = self.messages.pop_front()
         {
             self.bytes -= oldest.len();
@@ -50,7 +59,17 @@ impl Outbox {
 
     /// Adds something that has to be said now or never.
     pub(crate) fn push_urgent(&mut self, words: &[&[u8]]) {
-        self.urgent.push_back(command(words));
+        let command = command(words);
+        self.urgent_bytes += command.len();
+        self.urgent.push_back(command);
+    }
+
+    /// Returns messages that were taken but not delivered to the front of the queue.
+    pub(crate) fn put_back(&mut self, messages: Vec<Bytes>) {
+        for command in messages.into_iter().rev() {
+            self.bytes += command.len();
+            self.messages.push_front(command);
+        }
     }
 
     /// What is sent next, and what it is; empty if nothing waits.
@@ -58,10 +77,11 @@ impl Outbox {
         let (mut batch, mut kinds) = (BytesMut::new(), Vec::new());
         while batch.len() < BATCH_BYTES {
             let (command, kind) = if let Some(command) = self.urgent.pop_front() {
+                self.urgent_bytes -= command.len();
                 (command, Kind::Urgent)
             } else if let Some(command) = self.messages.pop_front() {
                 self.bytes -= command.len();
-                (command, Kind::Message)
+                (command.clone(), Kind::Message(command))
             } else {
                 break;
             };
@@ -74,6 +94,12 @@ impl Outbox {
     /// The connection is gone.
     pub(crate) fn forget_urgent(&mut self) {
         self.urgent.clear();
+        self.urgent_bytes = 0;
+    }
+
+    /// Bytes of urgent commands that wait.
+    pub(crate) fn urgent_bytes(&self) -> usize {
+        self.urgent_bytes
     }
 
     /// Bytes of messages that wait.
@@ -88,7 +114,7 @@ impl Outbox {
 }
 
 fn command(words: &[&[u8]]) -> Bytes {
-    let mut command = BytesMut::new();
+    let mut command = BytesMut::with_capacity(words.iter().map(|word| word.len() + 16).sum::<usize>() + 16);
     put_command(&mut command, words);
     command.freeze()
 }
@@ -97,19 +123,22 @@ fn command(words: &[&[u8]]) -> Bytes {
 mod tests {
     use super::*;
 
+    const BYTES_MAX: usize = 1 << 20;
+
     #[test]
     fn the_oldest_is_given_up_when_too_much_waits_and_what_is_urgent_goes_first() {
         let mut outbox = Outbox::default();
         let large = vec![b'x'; BYTES_MAX / 4];
-        let given_up: u64 = (b'0'..b'6').map(|name| outbox.push(&[&[name], &large])).sum();
+        let given_up: u64 = (b'0'..b'6').map(|name| outbox.push(&[&[name], &large], BYTES_MAX)).sum();
         assert_eq!(given_up, 3);
         assert!(outbox.bytes() <= BYTES_MAX);
         outbox.push_urgent(&[b"now"]);
         let (batch, kinds) = outbox.take();
-        assert_eq!(kinds, [Kind::Urgent, Kind::Message]);
+        assert!(matches!(kinds[..], [Kind::Urgent, Kind::Message(_)]));
         assert!(batch.starts_with(b"*1\r\n$3\r\nnow\r\n*2\r\n$1\r\n3\r\n"), "{:?}", &batch[..40]);
         outbox.push_urgent(&[b"late"]);
         outbox.forget_urgent();
-        assert_eq!(outbox.take().1, [Kind::Message]);
+        assert!(matches!(outbox.take().1[..], [Kind::Message(_)]));
+        assert_eq!((outbox.push(&[&large], 1), outbox.is_empty()), (1, false), "the newest message is always kept");
     }
 }

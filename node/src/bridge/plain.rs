@@ -12,10 +12,14 @@ use protocol::{
 use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
 
+use crate::envelope::Name;
+
 #[derive(Serialize, Deserialize)]
-struct Message<'a> {
-    channel: String,
-    event: String,
+struct Message<'a, Room> {
+    channel: Room,
+    /// A string or a number.
+    #[serde(borrow)]
+    event: &'a RawValue,
     #[serde(borrow, default, skip_serializing_if = "Option::is_none")]
     data: Option<&'a RawValue>,
     #[serde(default, skip_serializing_if = "String::is_empty")]
@@ -27,24 +31,23 @@ struct Message<'a> {
 /// # Errors
 /// It is none, or breaks a limit of clients.
 pub(crate) fn read(payload: &Bytes, namespace: &str, limits: &DecoderLimits) -> Result<Broadcast, DecodeError> {
-    let message: Message<'_> = serde_json::from_slice(payload).map_err(|_| JsonError::Syntax)?;
-    let name = serde_json::to_string(&message.event).map_err(|_| JsonError::Syntax)?;
+    let message: Message<'_, Name> = serde_json::from_slice(payload).map_err(|_| JsonError::Syntax)?;
+    let name = message.event.get();
     let text = format!("2[{name},{}]", message.data.map_or("null", RawValue::get));
     // The decoder of clients knows all the rules.
     let packet = Decoder::for_parser(Parser::Json, *limits).decode(engine::Message::Text(text.into()))?;
     let Some(Packet::Event { args, .. }) = packet else { return Err(DecodeError::UnknownType) };
-    let rooms = vec![message.channel.into()];
+    let rooms = vec![String::from(message.channel).into()];
     Ok(Broadcast { uid: message.uid.into(), nsp: namespace.into(), args, rooms, ..Broadcast::default() })
 }
 
-/// Writes a broadcast; `None` if this form cannot say it: it is not for one room, or has not one argument of plain JSON. Who
-/// is left out is not said: those who read this have no clients of ours.
+/// Writes a broadcast; `None` unless it is for one room and has one argument of plain JSON. Exceptions are omitted,
+/// because the readers of plain channels have no Socket.IO clients.
 pub(crate) fn write(broadcast: &Broadcast) -> Option<String> {
-    let ([room], true) = (&*broadcast.rooms, broadcast.args.attachments.is_empty()) else { return None };
-    let [_, data] = broadcast.args.elements().ok()?[..] else { return None };
-    let event = broadcast.args.event_name().ok()?.into_owned();
-    let message = Message { channel: room.to_string(), event, data: Some(data), uid: broadcast.uid.to_string() };
-    serde_json::to_string(&message).ok()
+    let [room] = &broadcast.rooms[..] else { return None };
+    let elements = broadcast.args.elements().ok().filter(|_| broadcast.args.attachments.is_empty())?;
+    let [event, data] = elements[..] else { return None };
+    serde_json::to_string(&Message { channel: &**room, event, data: Some(data), uid: broadcast.uid.to_string() }).ok()
 }
 
 #[cfg(test)]
@@ -69,6 +72,8 @@ mod tests {
         let json = r#"{"channel":"red","event":"say \"hi\"","data":{"a":[1, 2]}}"#;
         assert_eq!(said(json), Ok(broadcast("", r#"["say \"hi\"",{"a":[1, 2]}]"#)));
         assert_eq!(said(r#"{"event":"e","x":0,"channel":"red"}"#), Ok(broadcast("", r#"["e",null]"#)));
+        let numeric = said(r#"{"channel":7,"event":8}"#).unwrap();
+        assert_eq!((&*numeric.rooms[0], &*numeric.args.json), ("7", "[8,null]"));
     }
 
     #[test]
@@ -77,7 +82,8 @@ mod tests {
             "",
             "[]",
             r#"{"event":"e","data":1}"#,
-            r#"{"channel":1,"event":"e","data":1}"#,
+            r#"{"channel":null,"event":"e","data":1}"#,
+            r#"{"channel":"red","event":["e"],"data":1}"#,
             r#"{"channel":"red","event":"connect","data":1}"#,
             r#"{"channel":"red","event":"longer than is allowed","data":1}"#,
             r#"{"channel":"red","event":"e","data":[[[[1]]]]}"#,

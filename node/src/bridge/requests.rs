@@ -3,13 +3,11 @@
 //!
 //! Invariants: any bytes give a request or an error; what is not known is `Command::Unknown`, and nobody is answered then.
 
-use std::fmt;
-
 use bytestring::ByteString;
-use serde::{Deserialize, Deserializer, de::Visitor};
-use serde_json::json;
+use serde::Deserialize;
+use serde_json::{Value, json};
 
-use crate::handler::SocketInfo;
+use crate::{envelope::Name, handler::SocketInfo};
 
 /// The numbers of requests.
 mod kind {
@@ -20,6 +18,7 @@ mod kind {
     pub(super) const DISCONNECT: u8 = 4;
     pub(super) const FETCH: u8 = 5;
     pub(super) const SERVER_SIDE_EMIT: u8 = 6;
+    pub(super) const CLIENT_COUNT: u8 = 8;
 }
 
 /// See the module.
@@ -68,47 +67,26 @@ struct Wire {
     #[serde(default)]
     opts: Option<Options>,
     #[serde(default)]
-    rooms: Vec<Name>,
-    #[serde(default)]
-    close: bool,
+    rooms: Value,
+    close: Option<bool>,
 }
 
 #[derive(Default, Deserialize)]
+#[serde(default)]
 struct Options {
-    #[serde(default)]
-    rooms: Vec<Name>,
-    #[serde(default)]
-    except: Vec<Name>,
+    rooms: Value,
+    except: Value,
 }
 
-/// A name of a room; some programs use numbers.
-struct Name(ByteString);
-
-impl<'de> Deserialize<'de> for Name {
-    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Name, D::Error> {
-        struct Any;
-
-        impl Visitor<'_> for Any {
-            type Value = Name;
-
-            fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-                f.write_str("the name of a room")
-            }
-
-            fn visit_str<E>(self, name: &str) -> Result<Name, E> {
-                Ok(Name(name.into()))
-            }
-
-            fn visit_u64<E>(self, name: u64) -> Result<Name, E> {
-                Ok(Name(name.to_string().into()))
-            }
-
-            fn visit_i64<E>(self, name: i64) -> Result<Name, E> {
-                Ok(Name(name.to_string().into()))
-            }
-        }
-
-        deserializer.deserialize_any(Any)
+/// Reads a list of rooms by the rules of `Broadcast`: a value that is neither text nor a number becomes the empty name.
+fn names(list: Value) -> Vec<ByteString> {
+    let name = |value: Value| Name::deserialize(value).map(String::from).unwrap_or_default().into();
+    match list {
+        Value::Null => Vec::new(),
+        Value::String(text) if text.is_empty() => Vec::new(),
+        Value::Array(values) => values.into_iter().map(name).collect(),
+        Value::Object(values) => values.into_values().map(name).collect(),
+        one @ (Value::Bool(_) | Value::Number(_) | Value::String(_)) => vec![name(one)],
     }
 }
 
@@ -118,7 +96,6 @@ impl<'de> Deserialize<'de> for Name {
 /// It is none.
 pub(crate) fn read(payload: &[u8]) -> Result<Request, serde_json::Error> {
     let Wire { r#type, uid, request_id, opts, rooms, close } = serde_json::from_slice(payload)?;
-    let names = |names: Vec<Name>| names.into_iter().map(|Name(name)| name).collect::<Vec<_>>();
     let (rooms, is_old) = (names(rooms), opts.is_none());
     let Options { rooms: of, except } = opts.unwrap_or_default();
     let (mut of, except) = (names(of), names(except));
@@ -127,7 +104,7 @@ pub(crate) fn read(payload: &[u8]) -> Result<Request, serde_json::Error> {
         (kind::JOIN | kind::LEAVE | kind::DISCONNECT, _) if is_old => Command::Unknown,
         (kind::JOIN, _) => Command::Join(rooms),
         (kind::LEAVE, _) => Command::Leave(rooms),
-        (kind::DISCONNECT, _) => Command::Disconnect { close },
+        (kind::DISCONNECT, _) => Command::Disconnect { close: close == Some(true) },
         (kind::SOCKETS, Some(id)) => {
             of = rooms;
             Command::Ids(id)
@@ -163,8 +140,13 @@ pub(crate) fn answer(command: &Command, sockets: &[SocketInfo]) -> Option<String
     Some(answer.to_string())
 }
 
+/// The response that reports how many clients a broadcast with acknowledgements went to.
+pub(crate) fn client_count(id: &str, clients: usize) -> String {
+    json!({"type": kind::CLIENT_COUNT, "requestId": id, "clientCount": clients}).to_string()
+}
+
 /// A socket as servers make a `RemoteSocket` of it. What its client said when it connected stays here.
-fn remote(socket: &SocketInfo) -> serde_json::Value {
+fn remote(socket: &SocketInfo) -> Value {
     let rooms: Vec<&String> = std::iter::once(&socket.id).chain(&socket.rooms).collect();
     let data = json!({"user": socket.user, "info": socket.info});
     json!({"id": socket.id, "handshake": {"auth": {}, "headers": {}, "query": {}}, "rooms": rooms, "data": data})
@@ -208,13 +190,17 @@ mod tests {
                 r#"{"uid":"u","requestId":"r","type":6,"data":["x"]}"#,
                 request(Some("u"), &[], &[], Command::Emit("r".into())),
             ),
+            (
+                r#"{"type":4,"opts":{"rooms":[null],"except":""},"close":null}"#,
+                request(None, &[""], &[], Command::Disconnect { close: false }),
+            ),
             (r#"{"uid":"emitter","type":6,"data":["x"]}"#, request(Some("emitter"), &[], &[], Command::Unknown)),
             (r#"{"type":2,"sid":"s","room":"x","requestId":"r"}"#, request(None, &[], &[], Command::Unknown)),
         ];
         for (json, expected) in cases {
             assert_eq!(read(json.as_bytes()).unwrap(), expected, "{json}");
         }
-        for json in ["", "{}", r#"{"type":2,"opts":{"rooms":[null]}}"#, r#"{"type":-1}"#] {
+        for json in ["", "{}", r#"{"type":-1}"#] {
             assert!(read(json.as_bytes()).is_err(), "{json}");
         }
     }

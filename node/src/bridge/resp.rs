@@ -13,6 +13,9 @@ const PARTS_MAX: i64 = 16;
 /// Bytes of a line: a type and a length, a status, or an error.
 const LINE_MAX: usize = 4_096;
 
+/// The memory of a larger part is freed with that part, instead of being reused as the read buffer.
+const REUSED_BYTES_MAX: usize = 2 * 1024 * 1024;
+
 /// One part of a reply.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Part {
@@ -62,6 +65,11 @@ impl Replies {
     /// For parts of at most `limit` bytes.
     pub(crate) fn new(limit: usize) -> Replies {
         Replies { buffer: BytesMut::new(), limit, skip: 0, list: None }
+    }
+
+    /// Changes the limit for the parts that follow.
+    pub(crate) fn set_limit(&mut self, limit: usize) {
+        self.limit = limit;
     }
 
     /// Where to put what arrived. Call [`Replies::poll`] until `None` afterwards.
@@ -137,6 +145,9 @@ impl Replies {
         let bytes = self.buffer.split_to(length).freeze();
         if self.buffer.starts_with(b"\r\n") {
             self.buffer.advance(2);
+            if length > REUSED_BYTES_MAX {
+                self.buffer = BytesMut::from(&self.buffer[..]);
+            }
             Ok(Some(Part::Bytes(bytes)))
         } else {
             Err(NotRedis)

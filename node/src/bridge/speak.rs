@@ -1,89 +1,161 @@
-//! The connection that tells: commands out of the outbox, and Redis' answers to them.
+//! The connection that publishes: sends the commands of the outbox, and reads Redis's replies.
 //!
-//! Invariants: what was sent when the connection broke is not sent again, since Redis may have it: at most once.
+//! A command that was in flight when the connection broke is not sent again, since Redis may have run it.
+//!
+//! After a failover the connection may still lead to the old primary, now a replica, which accepts `PUBLISH` but does not pass it
+//! on. A write that changes nothing detects this within a second; the bridge then reconnects, and resends what was in flight.
 
 use std::{collections::VecDeque, convert::Infallible, time::Duration};
 
+use bytes::BytesMut;
 use tokio::time::{MissedTickBehavior, interval};
 
 use super::{
     Bridge, Half, Pauses,
     link::{Link, LinkError},
     outbox::Kind,
-    resp::Part,
+    resp::{Part, put_command},
 };
-use crate::metrics::{BridgeDrop, Direction};
+use crate::{
+    log_limit::{excerpt, warn_limited},
+    metrics::{BridgeDrop, Direction},
+};
 
-/// Bytes of an answer: a number, a status, an error.
-const ANSWER_BYTES_MAX: usize = 4_096;
+/// Bytes of a reply: a number, a status or an error.
+const REPLY_BYTES_MAX: usize = 4_096;
 
-/// Tells for as long as the node lives.
+/// Publishes for as long as the node lives.
 pub(super) async fn run(bridge: &Bridge) {
-    let mut pauses = Pauses::new();
+    let (mut pauses, mut failed_over) = (Pauses::new(), false);
     loop {
-        let name = format!("starling-{}-tells", bridge.context.settings().config.cluster.node);
-        let error = match Link::open(bridge.settings(), &bridge.url, &name, ANSWER_BYTES_MAX).await {
-            Ok(link) => {
+        let error = match Publisher::open(bridge).await {
+            Ok(mut publisher) => {
                 bridge.note(Half::Speaks, None);
-                let mut unanswered = VecDeque::new();
-                let Err(error) = converse(bridge, link, &mut unanswered).await;
-                let lost = unanswered.iter().filter(|kind| **kind == Kind::Message).count();
-                bridge.give_up(BridgeDrop::Unanswered, lost as u64);
-                bridge.unanswered.set(0);
+                if std::mem::take(&mut failed_over) {
+                    bridge.failed_over.notify_one();
+                }
+                let Err(error) = publisher.run().await;
+                publisher.close(&error);
                 error
             }
             Err(error) => error,
         };
+        failed_over |= matches!(error, LinkError::Replica);
         bridge.outbox.borrow_mut().forget_urgent();
         bridge.note(Half::Speaks, Some(&error));
         pauses.pause().await;
     }
 }
 
-async fn converse(bridge: &Bridge, mut link: Link, unanswered: &mut VecDeque<Kind>) -> Result<Infallible, LinkError> {
-    let mut second = interval(Duration::from_secs(1));
-    second.set_missed_tick_behavior(MissedTickBehavior::Delay);
-    loop {
-        let (batch, kinds) = bridge.outbox.borrow_mut().take();
-        bridge
-            .context
-            .metrics
-            .bridge_queue_bytes
-            .set(i64::try_from(bridge.outbox.borrow().bytes()).unwrap_or(i64::MAX));
-        if !batch.is_empty() {
-            unanswered.extend(kinds);
-            bridge.unanswered.set(unanswered.len());
-            link.say(&batch).await?;
-        }
-        let idle = bridge.outbox.borrow().is_empty();
-        tokio::select! {
-            reply = link.next() => {
-                let mut reply = Some(reply?);
-                while let Some(next) = reply {
-                    answered(bridge, unanswered.pop_front(), next.first());
-                    reply = link.next_here()?;
+struct Publisher<'b> {
+    bridge: &'b Bridge,
+    link: Link,
+    /// The write that detects a replica; `None` if it cannot, because this Redis rejected it from the start.
+    probe: Option<BytesMut>,
+    /// The commands that Redis has not replied to, oldest first.
+    in_flight: VecDeque<Kind>,
+}
+
+impl<'b> Publisher<'b> {
+    async fn open(bridge: &'b Bridge) -> Result<Publisher<'b>, LinkError> {
+        let name = format!("starling-{}-tells", bridge.context.settings().config.cluster.node);
+        let mut link = Link::open(bridge.settings(), &bridge.url, &name, REPLY_BYTES_MAX).await?;
+        // XX sets a key only if it exists, and this one never does.
+        let key = bridge.channels.probe();
+        let words: [&[u8]; 4] = [b"SET", key.as_bytes(), b"", b"XX"];
+        let can_probe = match link.ask(&words).await {
+            Ok(()) => true,
+            // A bridge that only receives works on a replica too.
+            Err(LinkError::Refused(why)) if is_read_only(&why) && bridge.settings().mode.tells() => {
+                return Err(LinkError::Replica);
+            }
+            Err(LinkError::Refused(why)) => why.starts_with("OOM"),
+            Err(error) => return Err(error),
+        };
+        let mut probe = BytesMut::new();
+        put_command(&mut probe, &words);
+        Ok(Publisher { bridge, link, probe: can_probe.then_some(probe), in_flight: VecDeque::new() })
+    }
+
+    async fn run(&mut self) -> Result<Infallible, LinkError> {
+        let bridge = self.bridge;
+        let mut second = interval(Duration::from_secs(1));
+        second.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        loop {
+            let (batch, kinds) = bridge.outbox.borrow_mut().take();
+            let queued = i64::try_from(bridge.outbox.borrow().bytes()).unwrap_or(i64::MAX);
+            bridge.context.metrics.bridge_queue_bytes.set(queued);
+            if !batch.is_empty() {
+                self.in_flight.extend(kinds);
+                bridge.unanswered.set(self.in_flight.len());
+                self.link.say(&batch).await?;
+            }
+            drop(batch);
+            let idle = bridge.outbox.borrow().is_empty();
+            tokio::select! {
+                reply = self.link.next() => {
+                    let mut reply = Some(reply?);
+                    while let Some(next) = reply {
+                        self.handle_reply(next.first())?;
+                        reply = self.link.next_here()?;
+                    }
+                    bridge.unanswered.set(self.in_flight.len());
                 }
-                bridge.unanswered.set(unanswered.len());
+                () = bridge.filled.notified() => {}
+                () = std::future::ready(()), if !idle => {}
+                _ = second.tick() => self.check().await?,
             }
-            () = bridge.filled.notified() => {}
-            () = std::future::ready(()), if !idle => {}
-            _ = second.tick() => {
-                unanswered.push_back(Kind::Urgent);
-                link.ping().await?;
+        }
+    }
+
+    async fn check(&mut self) -> Result<(), LinkError> {
+        self.in_flight.push_back(Kind::Check);
+        self.link.ping().await?;
+        let Some(probe) = &self.probe else { return Ok(()) };
+        self.in_flight.push_back(Kind::Check);
+        self.link.say(probe).await
+    }
+
+    fn handle_reply(&mut self, reply: Option<&Part>) -> Result<(), LinkError> {
+        if matches!(reply, Some(Part::Error(why)) if is_read_only(&String::from_utf8_lossy(why))) {
+            return Err(LinkError::Replica);
+        }
+        match (self.in_flight.pop_front(), reply) {
+            (Some(Kind::Message(_) | Kind::Urgent), Some(Part::Error(why))) => {
+                let why = excerpt(&String::from_utf8_lossy(why));
+                warn_limited!(%why, "Redis rejected a message; check the ACL of the user in bridge.redis.url");
+                self.bridge.give_up(BridgeDrop::Refused, 1);
             }
+            (Some(Kind::Message(_)), reply) => {
+                // The script for messages with an id replies with text if it could not record the id.
+                if let Some(Part::Bytes(why)) = reply {
+                    let why = excerpt(&String::from_utf8_lossy(why));
+                    warn_limited!(%why, "Redis published a message but did not store its id (maxmemory?); a retry would be a duplicate");
+                }
+                self.bridge.context.metrics.bridge_messages.of(Direction::Out).inc();
+            }
+            (Some(Kind::Urgent | Kind::Check) | None, _) => {}
+        }
+        Ok(())
+    }
+
+    /// Queues the messages in flight again if they went to a replica, and otherwise counts them as lost.
+    fn close(self, error: &LinkError) {
+        let messages: Vec<_> = self.in_flight.into_iter().filter_map(Kind::into_message).collect();
+        self.bridge.unanswered.set(0);
+        if matches!(error, LinkError::Replica) {
+            self.bridge.outbox.borrow_mut().put_back(messages);
+        } else if !messages.is_empty() {
+            warn_limited!(
+                messages = messages.len(),
+                "the connection to bridge.redis.url broke; messages in flight may be lost"
+            );
+            self.bridge.give_up(BridgeDrop::Unanswered, messages.len() as u64);
         }
     }
 }
 
-fn answered(bridge: &Bridge, kind: Option<Kind>, answer: Option<&Part>) {
-    match (kind, answer) {
-        (_, Some(Part::Error(why))) => {
-            tracing::debug!(why = %String::from_utf8_lossy(why), "Redis refused a command of the bridge");
-            bridge.give_up(BridgeDrop::Refused, 1);
-        }
-        (Some(Kind::Message), _) => {
-            bridge.context.metrics.bridge_messages.of(Direction::Out).inc();
-        }
-        (Some(Kind::Urgent) | None, _) => {}
-    }
+/// Redis 6 wraps the error of a script in a sentence, so the code is not always at the start.
+fn is_read_only(error: &str) -> bool {
+    error.contains("READONLY")
 }

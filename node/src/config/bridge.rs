@@ -5,7 +5,8 @@
 use std::fmt;
 use std::path::PathBuf;
 
-use http::Uri;
+use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, percent_decode_str, utf8_percent_encode};
+use url::{Host, Url};
 
 use super::value::{Raw, Setting, choice, list, quote, text};
 
@@ -104,31 +105,52 @@ pub struct RedisUrl {
     pub port: u16,
 }
 
+/// The characters of a user name that are escaped in a URL.
+const ESCAPED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'.').remove(b'_').remove(b'~');
+
+impl RedisUrl {
+    /// Refuses every part that would be ignored, except a database number: channels are shared by all databases.
+    fn parse(text: &str) -> Result<RedisUrl, String> {
+        let url = Url::parse(text).map_err(|error| error.to_string())?;
+        let is_plain = |name: &str| name.chars().all(|c| c.is_ascii_alphanumeric() || "._-".contains(c));
+        let has_host = url.host().is_some_and(|host| !matches!(host, Host::Domain(name) if !is_plain(name)));
+        let faults = [
+            (!matches!(url.scheme(), "redis" | "rediss"), "the scheme must be redis or rediss"),
+            (url.password().is_some(), "use bridge.redis.password_file"),
+            (!has_host || text.contains(char::is_whitespace), "it must have exactly one host, and no spaces"),
+            (url.port() == Some(0), "invalid port number"),
+            (url.query().is_some() || url.fragment().is_some(), "options after ? or # are not supported"),
+            (
+                !url.path().bytes().skip(1).all(|byte| byte.is_ascii_digit()),
+                "only a database number may follow the port",
+            ),
+        ];
+        if let Some((_, why)) = faults.into_iter().find(|(is_fault, _)| *is_fault) {
+            return Err(why.to_owned());
+        }
+        let user = percent_decode_str(url.username()).decode_utf8().map_err(|_| "the user name is not UTF-8")?;
+        Ok(RedisUrl {
+            tls: url.scheme() == "rediss",
+            user: Some(user.into_owned()).filter(|user| !user.is_empty()),
+            host: url.host_str().unwrap_or_default().to_owned(),
+            port: url.port().unwrap_or(6379),
+        })
+    }
+}
+
 impl fmt::Display for RedisUrl {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let RedisUrl { tls, user, host, port } = self;
-        let at = user.as_ref().map(|user| format!("{user}@")).unwrap_or_default();
+        let at = user.as_ref().map(|user| format!("{}@", utf8_percent_encode(user, ESCAPED))).unwrap_or_default();
         write!(f, "{}://{at}{host}:{port}", if *tls { "rediss" } else { "redis" })
     }
 }
 
 impl Setting for RedisUrl {
     fn read(raw: &Raw) -> Result<Self, String> {
-        let expected =
-            || "needs an address such as \"redis://10.0.0.5:6379\", its password in a file of its own".to_owned();
-        let uri: Uri = text(raw).and_then(|url| url.parse().ok()).ok_or_else(expected)?;
-        let tls = match uri.scheme_str() {
-            Some("redis") => false,
-            Some("rediss") => true,
-            Some(_) | None => return Err(expected()),
-        };
-        let authority = uri.authority().map(|authority| authority.as_str()).unwrap_or_default();
-        let user = authority.rsplit_once('@').map(|(user, _)| user.to_owned());
-        let host = uri.host().filter(|host| !host.is_empty()).ok_or_else(expected)?.to_owned();
-        if user.as_ref().is_some_and(|user| user.is_empty() || user.contains(':')) {
-            return Err(expected());
-        }
-        Ok(RedisUrl { tls, user, host, port: uri.port_u16().unwrap_or(6379) })
+        RedisUrl::parse(text(raw).unwrap_or_default().trim()).map_err(|why| {
+            format!("needs an address such as \"redis://10.0.0.5:6379\", its password in a file of its own ({why})")
+        })
     }
 
     fn literal(&self) -> String {
@@ -160,5 +182,45 @@ impl Setting for Commands {
     fn literal(&self) -> String {
         let words = [(self.join, "join"), (self.leave, "leave"), (self.disconnect, "disconnect")];
         list(&words.iter().filter(|(on, _)| *on).map(|(_, word)| (*word).to_owned()).collect::<Vec<_>>())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_redis_url_is_read_as_written() {
+        for (text, shown) in [
+            ("redis://cache_1", "redis://cache_1:6379"),
+            ("REDISS://app@[::1]:6380/2", "rediss://app@[::1]:6380"),
+            ("redis://a%40b@10.0.0.5/", "redis://a%40b@10.0.0.5:6379"),
+        ] {
+            assert_eq!(RedisUrl::parse(text).unwrap().to_string(), shown);
+        }
+        assert_eq!(RedisUrl::parse("redis://a%40b@h").unwrap().user.as_deref(), Some("a@b"));
+    }
+
+    #[test]
+    fn a_redis_url_that_could_be_misread_is_refused() {
+        let rests = [
+            "",
+            "h:70000",
+            "h:1x",
+            "h:0",
+            "a,b",
+            "a:1,b:2",
+            ":pw@h",
+            "u:12/3@h",
+            "u:1#x@h",
+            "u:1?x@h",
+            "h?ssl=true",
+            "h/db",
+            "h:63\t79",
+        ];
+        for text in rests.map(|rest| format!("redis://{rest}")).iter().map(String::as_str).chain(["h:6379", "http://h"])
+        {
+            assert!(RedisUrl::parse(text).is_err(), "{text}");
+        }
     }
 }

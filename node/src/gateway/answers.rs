@@ -248,7 +248,8 @@ impl Gateway {
         // What is said to a whole namespace or to one socket travels as volatile, whatever its sender said.
         let to_room = |name: &str| name != EVERYONE && self.place_of(name).is_none();
         let volatile = frame.is_volatile() && to_room(frame.room.room());
-        self.append(id, &frame.payload, Saying { at, except: &frame.except, volatile });
+        let except = self.expand_digests(id, &frame.except);
+        self.append(id, &frame.payload, Saying { at, except: &except, volatile });
     }
 
     /// Adds a payload to a room's turn.

@@ -1,7 +1,7 @@
 //! Questions to clients: events that are sent with an ack id, and who waits for the answers.
 //!
 //! Invariants: each question is answered once, by its client, by time, or by the end of its socket; a connection has at most
-//! `OPEN_MAX` open, and one that has none costs nothing; an answer that nobody waits for (any more) is passed over.
+//! `OPEN_MAX` open (more in a burst of surveys), and one that has none costs nothing; an answer that nobody waits for (any more) is passed over.
 
 use std::{
     collections::{BTreeSet, HashMap},
@@ -17,10 +17,14 @@ use super::{
 use crate::{
     handler::{SayError, Socket},
     key::ConnKey,
+    log_limit::warn_limited,
 };
 
 /// Questions that one connection may leave unanswered.
 const OPEN_MAX: usize = 256;
+/// The same for surveys, which other servers send in bursts, as long as the shard has fewer than `SHARD_OPEN_MAX` open.
+const BURST_OPEN_MAX: usize = 16_384;
+const SHARD_OPEN_MAX: usize = 262_144;
 
 /// Why a client did not answer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
@@ -62,7 +66,10 @@ pub(super) struct Asks {
 impl Asks {
     fn insert(&mut self, open: Open) -> Result<(), SayError> {
         let of_connection = self.open.entry(open.asker.key).or_default();
-        if of_connection.len() >= OPEN_MAX {
+        let may_burst = matches!(open.waiter, Waiter::Survey(_)) && self.due.len() < SHARD_OPEN_MAX;
+        let limit = if may_burst { BURST_OPEN_MAX } else { OPEN_MAX };
+        if of_connection.len() >= limit {
+            warn_limited!(limit, "a client has too many unacknowledged events; not sending it another (fixed limit)");
             return Err(SayError::TooManyAsks);
         }
         self.due.insert((open.due, open.asker.key, open.id));

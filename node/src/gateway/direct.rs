@@ -17,7 +17,7 @@ use protocol::{
     socketio::{Args, Packet, Parser},
 };
 
-use super::{Asker, Gateway, Question, Speaker, orders::nobody};
+use super::{Asker, Gateway, Leaving, Question, Speaker, orders::nobody};
 use crate::{
     clock,
     config::Recovery,
@@ -99,8 +99,7 @@ impl Gateway {
     /// A payload for a socket of this shard.
     pub(super) fn handle_direct(&mut self, direct: &Direct) {
         let Some(asker) = self.asker_of(direct.room.room()) else { return self.seek(direct.clone()) };
-        let left_out = direct.except.iter().any(|name| *name == asker.socket || self.is_in(&asker, name));
-        if left_out || asker.namespace != direct.room.namespace() {
+        if self.is_excluded(&asker, &direct.except) || asker.namespace != direct.room.namespace() {
             return;
         }
         self.give(&asker, &direct.payload);
@@ -125,6 +124,11 @@ impl Gateway {
             }
             self.touch(asker.key);
         }
+    }
+
+    /// Delivers what is pending in a socket's rooms to it now, so that a packet sent to it next cannot overtake that.
+    pub(crate) fn flush_rooms(&mut self, asker: &Asker) {
+        self.rooms_until(asker, Leaving::Namespace).into_iter().for_each(|room| self.deliver_member(room, asker.key));
     }
 
     /// Gives a socket the payload of an event.

@@ -170,7 +170,7 @@ impl Gateway {
     }
 
     /// Waits until an event is answered for; what its socket says meanwhile waits too.
-    pub(super) fn await_handled(&mut self, asker: Asker, event: String, later: Later<Handled>) {
+    pub(crate) fn await_handled(&mut self, asker: Asker, event: String, later: Later<Handled>) {
         if self.socket_of(&asker).is_some() {
             self.laters.begin(&asker.socket);
         }

@@ -57,7 +57,9 @@ impl Gateway {
     pub(crate) fn order(&mut self, asker: &Asker, audience: Audience, deed: Deed, patience: Duration) -> u64 {
         let question = match deed {
             Deed::List { limit: 1.., .. } | Deed::Rooms { .. } => Question::Sockets,
-            Deed::List { limit: 0, .. } | Deed::Join(_) | Deed::Leave(_) | Deed::Disconnect(_) => Question::Reach,
+            Deed::List { limit: 0, .. } | Deed::Join(_) | Deed::Leave(_) | Deed::Disconnect(_) | Deed::Flush(_) => {
+                Question::Reach
+            }
         };
         if let Some(why) = self.refusal(asker.key, question.weight(), None) {
             return self.decide(asker, Err(why));
@@ -103,7 +105,7 @@ impl Gateway {
                 reply(to, merged(vec![Done { sockets, ..done }], limit));
             }
             Deed::Join(rooms) => self.join_all(&sockets, rooms, Joining { left: 0, done, to }, now),
-            Deed::Leave(_) | Deed::Disconnect(_) => self.carry_out_behind(order, sockets, to, now),
+            Deed::Leave(_) | Deed::Disconnect(_) | Deed::Flush(_) => self.carry_out_behind(order, sockets, to, now),
             Deed::Rooms { after, limit } => {
                 let limit = usize::try_from(*limit).unwrap_or(usize::MAX);
                 let rooms = self.tell_about_rooms(namespace, &sockets, after, limit);

@@ -75,11 +75,11 @@ impl Gateway {
         }
     }
 
-    /// The rooms of this shard that the sockets would be taken out of.
+    /// The rooms of this shard that the sockets would be taken out of, or that are flushed.
     fn rooms_lost(&self, order: &Order, sockets: &[Asker]) -> BTreeSet<RoomId> {
         let named = |room| self.rooms.find(&RoomKey::new(&order.audience.namespace, room));
         match &order.deed {
-            Deed::Leave(rooms) => rooms.iter().filter_map(|room| named(room)).collect(),
+            Deed::Leave(rooms) | Deed::Flush(rooms) => rooms.iter().filter_map(|room| named(room)).collect(),
             Deed::Disconnect(leaving) => sockets.iter().flat_map(|socket| self.rooms_until(socket, *leaving)).collect(),
             Deed::List { .. } | Deed::Join(_) | Deed::Rooms { .. } => BTreeSet::new(),
         }
@@ -119,12 +119,15 @@ impl Gateway {
 
     fn carry_out(&mut self, settling: u64, now: Instant) {
         let Some(Open { order, sockets, to, .. }) = self.settling.open.remove(&settling) else { return };
+        if matches!(order.deed, Deed::Flush(_)) && !sockets.is_empty() {
+            self.rooms_lost(&order, &sockets).into_iter().for_each(|room| self.deliver_room(room));
+        }
         for socket in &sockets {
             match &order.deed {
                 Deed::Leave(rooms) => rooms.iter().for_each(|room| self.leave(socket, room, now)),
                 Deed::Disconnect(leaving) => self.send_away(socket, *leaving, now),
-                // Nobody loses anything by them: they do not wait.
-                Deed::List { .. } | Deed::Join(_) | Deed::Rooms { .. } => {}
+                // A flush is complete by now, and the others never wait here.
+                Deed::Flush(_) | Deed::List { .. } | Deed::Join(_) | Deed::Rooms { .. } => {}
             }
         }
         reply(to, Done { count: sockets.len() as u64, ..Done::default() });

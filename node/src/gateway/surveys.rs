@@ -8,7 +8,7 @@
 //! started it.
 
 use std::{
-    collections::{BTreeMap, BTreeSet, HashMap},
+    collections::{BTreeSet, HashMap},
     sync::Arc,
     time::{Duration, Instant},
 };
@@ -18,7 +18,7 @@ use indexmap::IndexSet;
 use mesh::{LANES, MemberState, NodeId, room::RoomKey, wire::survey};
 use protocol::socketio::{Args, ROOT_NAMESPACE};
 
-use super::{Asker, EVERYONE, Gateway, asks::Waiter};
+use super::{Asker, EVERYONE, Gateway, Overlap, asks::Waiter, overlap::Digests};
 use crate::{
     handler::{Audience, Socket},
     key::ConnKey,
@@ -26,8 +26,12 @@ use crate::{
     metrics::Sent,
 };
 
-/// Bytes of answers that one survey collects; whoever answers beyond that is counted as silent.
-const ANSWERS_BYTES_MAX: usize = 8 * 1024 * 1024;
+mod tally;
+
+use tally::{Observer, Tally};
+
+/// Rooms that one message of the mesh can name; a survey of more rooms is sent in parts.
+const PART_ROOMS: usize = 255;
 /// A room that nobody is in: no name has such a character.
 const NOBODY: &str = "\0";
 /// How long after the timeout other nodes may take to say who was silent.
@@ -44,6 +48,15 @@ pub struct Answers {
     pub silent: usize,
     /// Names of the nodes that were not heard to the end: they may have asked others too.
     pub unheard: Vec<String>,
+}
+
+/// What the observer of a survey gets.
+#[derive(Debug)]
+pub(crate) enum Progress {
+    /// The event went to this many clients. Reported once, and only if every node has reported its share.
+    Counted(usize),
+    /// The acknowledgement of one client. It may come before the count.
+    Reply(Args),
 }
 
 /// Who is told the answers.
@@ -91,6 +104,8 @@ pub(super) struct Surveys {
 enum Purpose {
     /// Who wants the answers.
     Ask(Asker, Collector),
+    /// An observer, which already has everything by then.
+    Stream,
     /// An order that waits (`settling`).
     Settle(u64),
 }
@@ -98,25 +113,18 @@ enum Purpose {
 struct Open {
     purpose: Purpose,
     give_up_at: Instant,
-    /// Nodes that have not said everything.
-    waiting: BTreeMap<NodeId, Waiting>,
-    bytes: usize,
-    collected: Answers,
-}
-
-/// What a node has not said.
-#[derive(Default)]
-struct Waiting {
-    /// Shards that have not said whom they ask; `None` = none of them has.
-    shards: Option<u8>,
-    /// Clients that are asked and have neither answered nor been given up.
-    clients: usize,
+    tally: Tally,
 }
 
 impl Surveys {
     /// When the next one is given up.
     pub(super) fn poll_timeout(&self) -> Option<Instant> {
         self.due.first().map(|(due, _)| *due)
+    }
+
+    fn insert(&mut self, survey: u64, open: Open) {
+        self.due.insert((open.give_up_at, survey));
+        self.open.insert(survey, open);
     }
 
     fn take(&mut self, survey: u64) -> Option<Open> {
@@ -126,91 +134,48 @@ impl Surveys {
     }
 }
 
-impl Waiting {
-    fn is_over(&self) -> bool {
-        self.shards == Some(0) && self.clients == 0
-    }
-}
-
-impl Open {
-    fn take_report(&mut self, from: NodeId, report: Report) {
-        let Some(waiting) = self.waiting.get_mut(&from) else { return };
-        match report {
-            Report::Asked { clients, shards } => {
-                waiting.shards = Some(waiting.shards.unwrap_or(shards).saturating_sub(1));
-                waiting.clients += clients;
-                self.collected.asked += clients;
-            }
-            Report::Answer(args) => {
-                waiting.clients = waiting.clients.saturating_sub(1);
-                self.bytes += args.weight();
-                if self.bytes > ANSWERS_BYTES_MAX {
-                    self.collected.silent += 1;
-                } else {
-                    self.collected.answers.push(args);
-                }
-            }
-            Report::Silence => {
-                waiting.clients = waiting.clients.saturating_sub(1);
-                self.collected.silent += 1;
-            }
-        }
-        if waiting.is_over() {
-            self.waiting.remove(&from);
-        }
-    }
-
-    /// Nothing more will be heard of this node.
-    fn give_up(&mut self, node: NodeId, name: String) {
-        if let Some(waiting) = self.waiting.remove(&node) {
-            self.collected.silent += waiting.clients;
-            self.collected.unheard.push(name);
-        }
-    }
-}
-
 impl Gateway {
-    /// Starts a survey; `ask` says what to ask.
-    pub(crate) fn survey(
-        &mut self,
-        asker: &Asker,
-        collector: Collector,
-        ask: impl FnOnce(Back) -> Survey,
-        timeout: Duration,
-    ) {
-        let back = self.next_survey();
-        let survey = Arc::new(ask(back));
-        let others = self.other_nodes();
-        let all = others.iter().copied().chain([back.node]);
-        self.open_survey(back, Purpose::Ask(asker.clone(), collector), all, survey.due + GRACE);
-        if !others.is_empty() {
-            let bytes = to_wire(&survey, timeout).encode();
-            self.sends.extend(others.into_iter().map(|node| (node, self.shard % LANES, bytes.clone())));
-        }
-        for outgoing in &mut self.outgoing {
-            outgoing.push(Message::Survey(survey.clone()));
+    /// Starts a survey whose replies `collector` gets at its end.
+    pub(crate) fn survey(&mut self, asker: &Asker, collector: Collector, survey: Survey, timeout: Duration) {
+        self.start_survey(Purpose::Ask(asker.clone(), collector), None, survey, timeout);
+    }
+
+    /// Starts a survey whose progress `observer` gets as it happens.
+    pub(crate) fn stream_survey(&mut self, observer: Observer, survey: Survey, timeout: Duration) {
+        self.start_survey(Purpose::Stream, Some(observer), survey, timeout);
+    }
+
+    fn start_survey(&mut self, purpose: Purpose, observer: Option<Observer>, survey: Survey, timeout: Duration) {
+        let (back, give_up_at, others) = (survey.back, survey.due + GRACE, self.other_nodes());
+        let parts = split(survey);
+        let nodes = others.iter().copied().chain([back.node]);
+        let tally = Tally::new(nodes, parts.len(), self.settings.session.max_payload).observed_by(observer);
+        self.surveys.insert(back.survey, Open { purpose, give_up_at, tally });
+        for part in parts.into_iter().map(Arc::new) {
+            if !others.is_empty() {
+                let bytes = to_wire(&part, timeout).encode();
+                self.sends.extend(others.iter().map(|node| (*node, self.shard % LANES, bytes.clone())));
+            }
+            for outgoing in &mut self.outgoing {
+                outgoing.push(Message::Survey(part.clone()));
+            }
         }
     }
 
     /// Asks nobody, on one node: what its shards say about it comes behind all that they sent to sockets of this shard.
     pub(super) fn sound_out(&mut self, node: NodeId, settling: u64, due: Instant) {
         let back = self.next_survey();
-        self.open_survey(back, Purpose::Settle(settling), [node].into_iter(), due);
+        let tally = Tally::new([node].into_iter(), 1, 0);
+        self.surveys.insert(back.survey, Open { purpose: Purpose::Settle(settling), give_up_at: due, tally });
         let audience = Audience::of_room(ROOT_NAMESPACE.into(), NOBODY.into());
         let survey = to_wire(&Survey { audience, id: 0, payload: Bytes::new(), due, back }, Duration::ZERO);
         self.sends.push((node, self.shard % LANES, survey.encode()));
     }
 
-    fn next_survey(&mut self) -> Back {
+    /// The return address for a new survey of this shard.
+    pub(crate) fn next_survey(&mut self) -> Back {
         self.surveys.next += 1;
         Back { node: self.context.node, shard: self.shard, survey: self.surveys.next }
-    }
-
-    fn open_survey(&mut self, back: Back, purpose: Purpose, nodes: impl Iterator<Item = NodeId>, give_up_at: Instant) {
-        let waiting = nodes.map(|node| (node, Waiting::default())).collect();
-        let open = Open { purpose, give_up_at, waiting, bytes: 0, collected: Answers::default() };
-        self.surveys.due.insert((give_up_at, back.survey));
-        self.surveys.open.insert(back.survey, open);
     }
 
     /// Asks the clients of this shard.
@@ -238,8 +203,8 @@ impl Gateway {
     /// What a shard, of this node or another, says about a survey of this one.
     pub(super) fn handle_report(&mut self, from: NodeId, survey: u64, report: Report, now: Instant) {
         let Some(open) = self.surveys.open.get_mut(&survey) else { return };
-        open.take_report(from, report);
-        if open.waiting.is_empty() {
+        open.tally.add(from, report);
+        if open.tally.is_complete() {
             self.end_survey(survey, now);
         }
     }
@@ -262,13 +227,13 @@ impl Gateway {
 
     /// A node cannot be reached: what it has not said will not be heard.
     pub(super) fn lose_surveyed(&mut self, node: NodeId, now: Instant) {
-        let open = self.surveys.open.iter().filter(|(_, open)| open.waiting.contains_key(&node));
+        let open = self.surveys.open.iter().filter(|(_, open)| open.tally.awaited().any(|awaited| awaited == node));
         let concerned: Vec<u64> = open.map(|(survey, _)| *survey).collect();
         for survey in concerned {
             let name = self.name_of(node);
             let Some(open) = self.surveys.open.get_mut(&survey) else { continue };
-            open.give_up(node, name);
-            if open.waiting.is_empty() {
+            open.tally.give_up(node, name);
+            if open.tally.is_complete() {
                 self.end_survey(survey, now);
             }
         }
@@ -285,14 +250,15 @@ impl Gateway {
 
     fn end_survey(&mut self, survey: u64, now: Instant) {
         let Some(mut open) = self.surveys.take(survey) else { return };
-        let waiting: Vec<NodeId> = open.waiting.keys().copied().collect();
+        let waiting: Vec<NodeId> = open.tally.awaited().collect();
         for node in waiting {
-            open.give_up(node, self.name_of(node));
+            open.tally.give_up(node, self.name_of(node));
         }
         match open.purpose {
             Purpose::Ask(asker, collector) => {
-                self.call(asker, now, |_, socket| collector(socket, open.collected));
+                self.call(asker, now, |_, socket| collector(socket, open.tally.into_answers()));
             }
+            Purpose::Stream => {}
             Purpose::Settle(settling) => self.handle_settled(settling, now),
         }
     }
@@ -318,6 +284,8 @@ impl Gateway {
         let everyone = [bytestring::ByteString::from_static(EVERYONE)];
         let rooms = if rooms.is_empty() { &everyone[..] } else { &rooms[..] };
         let members = rooms.iter().flat_map(|room| self.named(namespace, room));
+        let digests = Digests::among(except);
+        let members = members.filter(|key| !digests.cover_connection(self, *key, namespace));
         let except: IndexSet<ConnKey> = except.iter().flat_map(|room| self.named(namespace, room)).collect();
         members.filter(|key| !except.contains(key)).collect()
     }
@@ -330,6 +298,21 @@ impl Gateway {
         let room = self.rooms.find(&RoomKey::new(namespace, name)).and_then(|id| self.rooms.get(id));
         room.map(|room| room.members().copied().collect()).unwrap_or_default()
     }
+}
+
+/// Splits a survey into parts that the mesh can carry. Each part excludes the rooms of the parts before it.
+fn split(survey: Survey) -> Vec<Survey> {
+    let Audience { namespace, rooms, except } = &survey.audience;
+    if rooms.len() <= PART_ROOMS {
+        return vec![survey];
+    }
+    let overlap = Overlap::new(rooms, except.len());
+    let parts = rooms.chunks(PART_ROOMS).enumerate().map(|(at, rooms)| {
+        let except = [except.clone(), overlap.excluding(at * PART_ROOMS)].concat();
+        let audience = Audience { namespace: namespace.clone(), rooms: rooms.into(), except };
+        Survey { audience, payload: survey.payload.clone(), ..survey }
+    });
+    parts.collect()
 }
 
 /// The question as other nodes get it.

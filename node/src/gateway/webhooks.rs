@@ -19,7 +19,7 @@ use super::{Asker, EVERYONE, Gateway};
 use crate::{
     backend::{Call, Event},
     envelope,
-    handler::{Departure, Identity},
+    handler::{self, Departure, Identity},
     metrics::Webhook,
     recovery,
     room::RoomId,
@@ -118,11 +118,12 @@ impl Gateway {
         }
         let Some(Message { room, from, payload }) = self.telling.publishing.remove(&token) else { return };
         let Some(Stamp { lineage, n }) = stamp.filter(|stamp| stamp.n > 0) else { return };
-        let Some((name, args)) = envelope::event_of(&payload, room.namespace()) else { return };
+        let Some(all) = envelope::open(&payload, room.namespace()) else { return };
+        let Ok(name) = all.event_name() else { return };
+        let published = handler::Event::new(name, &all);
         self.tell(Webhook::Published, room.namespace(), None, |event| {
             let event = event.text("room", room.room()).text("epoch", &envelope::epoch(lineage));
-            let event = event.json("offset", &n.to_string()).text("event", &name);
-            let event = event.json("args", &envelope::to_text(&args));
+            let event = event.json("offset", &n.to_string()).event(&published);
             event.maybe("from", Some(&*from).filter(|from| !from.is_empty()))
         });
     }

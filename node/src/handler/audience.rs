@@ -10,10 +10,10 @@ use smallvec::SmallVec;
 use super::SayError;
 use crate::names::Names;
 
-/// Rooms that one audience may name, and that it may leave out.
-const ROOMS_MAX: usize = 64;
+/// Names that one audience may exclude. The mesh carries 255, including the sender and a digest (`gateway::overlap`).
+const EXCEPT_MAX: usize = 250;
 
-/// See the module.
+/// The recipients of a broadcast or of a bulk operation.
 #[derive(Clone, Debug)]
 pub(crate) struct Audience {
     pub(crate) namespace: ByteString,
@@ -22,6 +22,9 @@ pub(crate) struct Audience {
 }
 
 impl Audience {
+    /// Rooms that one audience may name.
+    pub(crate) const ROOMS_MAX: usize = 2_048;
+
     /// Everybody in a namespace.
     pub(crate) fn new(namespace: ByteString) -> Audience {
         Audience { namespace, rooms: SmallVec::new(), except: Vec::new() }
@@ -34,7 +37,7 @@ impl Audience {
 
     /// Whether these can be the names of rooms, and are not too many.
     pub(crate) fn check(&self, names: &Names) -> Result<(), SayError> {
-        if self.rooms.len() > ROOMS_MAX || self.except.len() > ROOMS_MAX {
+        if self.rooms.len() > Audience::ROOMS_MAX || self.except.len() > EXCEPT_MAX {
             return Err(SayError::TooManyRooms);
         }
         let mut all = self.rooms.iter().chain(&self.except);

@@ -23,7 +23,7 @@ use super::{
 use crate::{
     config::Class,
     envelope,
-    gateway::{EVERYONE, Leaving, Survey, ear},
+    gateway::{EVERYONE, Leaving, Overlap, Progress, Survey, ear},
     orders::{Deed, PAGE_MAX},
 };
 
@@ -157,17 +157,39 @@ impl<'s, 'g> Broadcast<'s, 'g> {
         timeout: Duration,
         then: impl FnOnce(&mut Socket<'_>, Answers) + 'static,
     ) -> Result<(), SayError> {
+        let (socket, survey) = self.into_survey(event, args, timeout)?;
+        socket.gateway.survey(&socket.who, Box::new(then), survey, timeout);
+        Ok(())
+    }
+
+    /// As `ask`, but `observer` gets the number of clients and each reply as soon as they are known.
+    pub(super) fn ask_streaming(
+        self,
+        event: &str,
+        args: &Args,
+        timeout: Duration,
+        observer: impl FnMut(Progress) + 'static,
+    ) -> Result<(), SayError> {
+        let (socket, survey) = self.into_survey(event, args, timeout)?;
+        socket.gateway.stream_survey(Box::new(observer), survey, timeout);
+        Ok(())
+    }
+
+    fn into_survey(
+        self,
+        event: &str,
+        args: &Args,
+        timeout: Duration,
+    ) -> Result<(&'s mut Socket<'g>, Survey), SayError> {
         self.check_args(args)?;
         self.check(event)?;
         let event = envelope::EventName::new(event, self.numeric_event);
         let Broadcast { socket, mut audience, own, .. } = self;
         audience.except.extend(own);
-        let id = socket.gateway.next_survey_ask();
+        let (id, back) = (socket.gateway.next_survey_ask(), socket.gateway.next_survey());
         let payload = envelope::payload(&audience.namespace, event, Some(id), args);
         let due = socket.now + timeout;
-        let ask = |back| Survey { audience, id, payload, due, back };
-        socket.gateway.survey(&socket.who, Box::new(then), ask, timeout);
-        Ok(())
+        Ok((socket, Survey { audience, id, payload, due, back }))
     }
 
     /// Reads what the one room that was named holds of its past.
@@ -267,6 +289,11 @@ impl<'s, 'g> Broadcast<'s, 'g> {
         self.order(Deed::Disconnect(if close { Leaving::Connection } else { Leaving::Namespace }), patience)
     }
 
+    /// Completes when these sockets have received what was acknowledged so far in `rooms`, or was sent to them by id.
+    pub(crate) fn flush(self, rooms: &[ByteString], patience: Duration) -> Result<Asked<'s, Reached>, SayError> {
+        self.order(Deed::Flush(rooms.to_vec()), patience)
+    }
+
     fn order<T>(self, deed: Deed, patience: Duration) -> Result<Asked<'s, T>, SayError> {
         self.audience.check(self.socket.names())?;
         let Broadcast { socket, mut audience, own, .. } = self;
@@ -298,16 +325,21 @@ impl<'s, 'g> Broadcast<'s, 'g> {
 
     /// Each room leaves out those before it; a socket is reached by itself if it is in none of them.
     fn publish_to_many(&mut self, all: &[ByteString], payload: &Bytes) -> SmallVec<[u64; 1]> {
-        let (sockets, rooms): (Vec<_>, Vec<_>) = all.iter().cloned().partition(|room| self.socket.is_socket_id(room));
-        let mut before = 0;
-        let publish = |room| {
-            if sockets.contains(room) {
-                return self.publish_to(room, &rooms, payload.clone());
-            }
-            before += 1;
-            self.publish_to(room, &rooms[..before - 1], payload.clone())
+        let is_socket: Vec<bool> = all.iter().map(|room| self.socket.is_socket_id(room)).collect();
+        let rooms = all.iter().zip(&is_socket).filter(|(_, is_socket)| !**is_socket);
+        let rooms: Vec<ByteString> = rooms.map(|(room, _)| room.clone()).collect();
+        let overlap = Overlap::new(&rooms, self.audience.except.len());
+        let mut earlier = 0;
+        let publish = |(room, is_socket): (&ByteString, bool)| {
+            let without = overlap.excluding(if is_socket { rooms.len() } else { earlier });
+            earlier += usize::from(!is_socket);
+            self.publish_to(room, &without, payload.clone())
         };
-        all.iter().map(publish).collect()
+        let parts: SmallVec<[u64; 1]> = all.iter().zip(is_socket).map(publish).collect();
+        if overlap.is_packed() {
+            self.socket.gateway.merge_outward(&parts, &rooms);
+        }
+        parts
     }
 
     fn publish_to(&mut self, room: &str, without: &[ByteString], payload: Bytes) -> u64 {

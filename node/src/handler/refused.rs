@@ -227,8 +227,8 @@ pub enum SayError {
     /// History and presence are those of one room.
     #[error("one room has to be named")]
     OneRoom,
-    /// One broadcast names at most 64 rooms, and leaves out at most as many.
-    #[error("too many rooms in one broadcast")]
+    /// One broadcast names at most 2,048 rooms, and excludes at most 250.
+    #[error("too many rooms in one broadcast: at most 2048, and 250 exceptions")]
     TooManyRooms,
     /// The room of a socket's own id is that socket's alone.
     #[error("nobody can join the room of a socket's id")]

@@ -209,6 +209,26 @@ impl<'a> Socket<'a> {
         self.gateway.leave(&self.who, room, self.now);
     }
 
+    /// As `emit`, for an event whose name may be a number.
+    pub(crate) fn emit_named(&mut self, event: &envelope::Name, args: &Args) -> Result<(), SayError> {
+        let mut packet = self.packet(event, None, args)?;
+        if let (Packet::Event { args: named, .. }, true) = (&mut packet, event.is_numeric()) {
+            *named = envelope::named(envelope::EventName::new(event, true), args);
+        }
+        self.gateway.say(&self.who, &packet);
+        Ok(())
+    }
+
+    /// Delivers the messages that are pending in its rooms, so that the next `emit` or `ack` cannot overtake them.
+    pub(crate) fn flush_rooms(&mut self) {
+        self.gateway.flush_rooms(&self.who);
+    }
+
+    /// Queues its client's events until `later` has completed.
+    pub(crate) fn hold_events(&mut self, later: super::Later<super::Handled>) {
+        self.gateway.await_handled(self.who.clone(), String::new(), later);
+    }
+
     /// Answered when whoever may have to give the socket back to its client knows which rooms it is in now.
     pub(crate) fn settled(&mut self) -> Asked<'_, Published> {
         let question = self.gateway.settled(&self.who);

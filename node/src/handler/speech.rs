@@ -14,7 +14,10 @@ use super::{
     Answers, Args, Audience, Broadcast, Code, History, Listener, Listing, Node, Page, Present, Published, Reached,
     Refused, Reply, RoomList, SayError, Sockets, reply::Tell, socket::owned,
 };
-use crate::gateway::{EVERYONE, Speaker};
+use crate::{
+    context::Context,
+    gateway::{EVERYONE, Progress, Speaker},
+};
 
 /// Something to say or do, put together word by word; nothing happens before the last one, such as [`Speech::publish`].
 ///
@@ -34,7 +37,14 @@ pub struct Speech {
 impl Speech {
     pub(super) fn new(node: Node, namespace: &str) -> Speech {
         let audience = Audience::new(owned(namespace));
-        Speech { node, audience, volatile: false, id: ByteString::new(), speaker: Speaker::Program, numeric_event: false }
+        Speech {
+            node,
+            audience,
+            volatile: false,
+            id: ByteString::new(),
+            speaker: Speaker::Program,
+            numeric_event: false,
+        }
     }
 
     /// It came over a bridge, and does not go out over it again.
@@ -146,6 +156,21 @@ impl Speech {
         })
     }
 
+    /// As `ask`, but `observer` gets the number of clients and each reply as soon as they are known, on a shard's thread. The
+    /// outcome only reports whether the event was sent.
+    pub(crate) fn ask_streaming(
+        self,
+        event: &str,
+        args: &Args,
+        timeout: Duration,
+        observer: impl FnMut(Progress) + Send + 'static,
+    ) -> Reply<()> {
+        let (event, args) = (event.to_owned(), args.clone());
+        self.speak(move |broadcast, tell| {
+            tell.tell(broadcast.ask_streaming(&event, &args, timeout, observer).map_err(Refused::from));
+        })
+    }
+
     /// Tells which sockets there are, as [`Broadcast::fetch_sockets`].
     pub fn fetch_sockets(self, page: Listing<'_>, patience: Duration) -> Reply<Sockets> {
         let (limit, after) = (page.limit, page.after.to_owned());
@@ -196,20 +221,29 @@ impl Speech {
         })
     }
 
+    /// Waits until the shard that will run this accepts more work.
+    pub(crate) async fn ready(&self, context: &Context) {
+        context.shards[usize::from(context.shard_of_slot(self.first_slot()))].ready().await;
+    }
+
+    fn first_slot(&self) -> u16 {
+        RoomKey::new(&self.audience.namespace, self.audience.rooms.first().map_or(EVERYONE, |room| room)).slot()
+    }
+
     /// Says it where its first room belongs.
     fn speak<T: Send + 'static>(
         self,
         say: impl for<'s, 'g> FnOnce(Broadcast<'s, 'g>, Tell<T>) + Send + 'static,
     ) -> Reply<T> {
         let (tell, reply) = Reply::new();
+        let slot = self.first_slot();
         let Speech { node, audience, volatile, id, speaker, numeric_event } = self;
-        let first = RoomKey::new(&audience.namespace, audience.rooms.first().map_or(EVERYONE, |room| room));
-        if !node.has_room(first.slot()) {
+        if !node.has_room(slot) {
             let refused = Refused::new(Code::Overloaded, "too much waits for the thread of this room");
             tell.tell(Err(Refused { retry_ms: Some(1_000), ..refused }));
             return reply;
         }
-        node.speak(first.slot(), speaker, move |socket| {
+        node.speak(slot, speaker, move |socket| {
             say(Broadcast::new(socket, audience, None).with(volatile, id).numeric_event(numeric_event), tell);
         });
         reply

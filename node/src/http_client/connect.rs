@@ -1,65 +1,111 @@
-//! How a connection to another program is made: its address, and whose certificates are believed.
-//!
-//! Invariants: names are resolved without the C library (`mesh::dns`); who is trusted is settled before the first request.
+//! Opens the connections of the HTTP client. Names are resolved without the C library (`mesh::dns`).
 
 use std::{
     future::Future,
-    io,
+    io::{self, IoSlice},
     net::SocketAddr,
     path::Path,
     pin::Pin,
-    sync::Arc,
     task::{Context, Poll},
+    time::Instant,
     vec,
 };
 
-use hyper_rustls::{HttpsConnector, HttpsConnectorBuilder};
-use hyper_util::client::legacy::connect::{HttpConnector, dns::Name};
-use rustls::{ClientConfig, RootCertStore, crypto::ring};
-use rustls_pki_types::{CertificateDer, pem::PemObject};
+use futures_util::{TryFutureExt as _, future::BoxFuture};
+use http::Uri;
+use hyper::rt::{Read, ReadBufCursor, Write};
+use hyper_rustls::{HttpsConnector, HttpsConnectorBuilder, MaybeHttpsStream};
+use hyper_util::{
+    client::legacy::connect::{Connected, Connection, HttpConnector, dns::Name},
+    rt::TokioIo,
+};
+use tokio::net::TcpStream;
 use tower_service::Service;
 
-use crate::config::Url;
+use super::trust;
+use crate::{clock, config::Url};
 
-pub(super) type Connector = HttpsConnector<HttpConnector<Resolver>>;
+/// Opens TCP or TLS connections that know when they were opened.
+#[derive(Clone)]
+pub(super) struct Connector(HttpsConnector<HttpConnector<Resolver>>);
 
-/// Connects to `url`; the port comes from there, and so does whether it is TLS.
-pub(super) fn connector(url: &Url, ca_file: Option<&Path>) -> Result<Connector, String> {
-    let tls = tls(if url.is_secure() { roots(ca_file)? } else { RootCertStore::empty() })?;
-    let mut tcp = HttpConnector::new_with_resolver(Resolver);
-    tcp.set_nodelay(true);
-    tcp.enforce_http(false);
-    Ok(HttpsConnectorBuilder::new().with_tls_config(tls).https_or_http().enable_http1().wrap_connector(tcp))
-}
-
-/// TLS with whoever shows a certificate that `roots` vouch for.
-pub(crate) fn tls(roots: RootCertStore) -> Result<ClientConfig, String> {
-    let builder = ClientConfig::builder_with_provider(Arc::new(ring::default_provider()));
-    let builder = builder.with_safe_default_protocol_versions().map_err(|error| error.to_string())?;
-    Ok(builder.with_root_certificates(roots).with_no_client_auth())
-}
-
-/// The authorities in a file, or those that this system trusts.
-pub(crate) fn roots(ca_file: Option<&Path>) -> Result<RootCertStore, String> {
-    let certificates = match ca_file {
-        Some(file) => {
-            let read = CertificateDer::pem_file_iter(file).and_then(Iterator::collect);
-            read.map_err(|error| format!("cannot read certificates from {}: {error}", file.display()))?
-        }
-        None => rustls_native_certs::load_native_certs().certs,
-    };
-    let mut roots = RootCertStore::empty();
-    let (believed, _) = roots.add_parsable_certificates(certificates);
-    match (believed, ca_file) {
-        (0, Some(file)) => Err(format!("{} holds no certificate", file.display())),
-        (0, None) => Err("this system trusts no certificate authority: name a file with one".to_owned()),
-        _ => Ok(roots),
+impl Connector {
+    /// `ca_file` is read now, and only if `url` needs TLS.
+    pub(super) fn new(url: &Url, ca_file: Option<&Path>) -> Result<Connector, String> {
+        let tls = if url.is_secure() { trust::tls(ca_file)? } else { trust::untrusting()? };
+        let mut tcp = HttpConnector::new_with_resolver(Resolver);
+        tcp.set_nodelay(true);
+        tcp.enforce_http(false);
+        let builder = HttpsConnectorBuilder::new().with_tls_config(tls).https_or_http().enable_http1();
+        Ok(Connector(builder.wrap_connector(tcp)))
     }
 }
 
-/// Asks `mesh::dns`.
+impl Service<Uri> for Connector {
+    type Response = Stream;
+    type Error = Box<dyn std::error::Error + Send + Sync>;
+    type Future = BoxFuture<'static, Result<Stream, Self::Error>>;
+
+    fn poll_ready(&mut self, cx: &mut Context<'_>) -> Poll<Result<(), Self::Error>> {
+        self.0.poll_ready(cx)
+    }
+
+    fn call(&mut self, uri: Uri) -> Self::Future {
+        Box::pin(self.0.call(uri).map_ok(|io| Stream { io, opened: Opened(clock::now()) }))
+    }
+}
+
+/// When a connection was opened. hyper attaches it to errors, which shows whether the connection came from the pool.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Resolver;
+pub(super) struct Opened(pub(super) Instant);
+
+/// A connection, with the time when it was opened.
+pub(super) struct Stream {
+    io: MaybeHttpsStream<TokioIo<TcpStream>>,
+    opened: Opened,
+}
+
+impl Connection for Stream {
+    fn connected(&self) -> Connected {
+        self.io.connected().extra(self.opened)
+    }
+}
+
+impl Read for Stream {
+    fn poll_read(mut self: Pin<&mut Self>, cx: &mut Context<'_>, buffer: ReadBufCursor<'_>) -> Poll<io::Result<()>> {
+        Pin::new(&mut self.io).poll_read(cx, buffer)
+    }
+}
+
+impl Write for Stream {
+    fn poll_write(mut self: Pin<&mut Self>, cx: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
+        Pin::new(&mut self.io).poll_write(cx, bytes)
+    }
+
+    fn poll_write_vectored(
+        mut self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+        parts: &[IoSlice<'_>],
+    ) -> Poll<io::Result<usize>> {
+        Pin::new(&mut self.io).poll_write_vectored(cx, parts)
+    }
+
+    fn is_write_vectored(&self) -> bool {
+        self.io.is_write_vectored()
+    }
+
+    fn poll_flush(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Pin::new(&mut self.io).poll_flush(cx)
+    }
+
+    fn poll_shutdown(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Pin::new(&mut self.io).poll_shutdown(cx)
+    }
+}
+
+/// Resolves names with `mesh::dns`.
+#[derive(Clone, Copy, Debug)]
+struct Resolver;
 
 impl Service<Name> for Resolver {
     type Response = vec::IntoIter<SocketAddr>;

@@ -24,7 +24,7 @@ export class Redis {
     const [{ client: port, admin: tls }] = await freePorts(1);
     const [cert, key] = ["cert.pem", "key.pem"].map((name) => path(folder, name));
     const request = ["req", "-x509", "-newkey", "ec", "-pkeyopt", "ec_paramgen_curve:P-256", "-nodes", "-days", "2"];
-    request.push("-subj", "/CN=redis", "-addext", "subjectAltName=IP:127.0.0.1", "-addext", "basicConstraints=critical,CA:FALSE");
+    request.push("-subj", "/CN=redis", "-addext", "subjectAltName=IP:127.0.0.1");
     execFileSync("openssl", [...request, "-keyout", key, "-out", cert], { stdio: "ignore" });
     Object.assign(redis, { port, tls, password, ca: cert });
     redis.flags = ["--port", port, "--bind", "127.0.0.1", "--save", "", "--appendonly", "no", "--requirepass", password];

@@ -42,7 +42,7 @@ impl Layers {
         let api_keys = Keys::read(&config.admin.keys).map_err(|error| anyhow::anyhow!("admin.keys: {error}"))?;
         let (api_keys, visits) = (Arc::new(api_keys), Arc::new(Visits::default()));
         let handler = match asked {
-            Some(backend) => Arc::new(Hooks::new(backend, program)),
+            Some(backend) => Arc::new(Hooks::new(backend, live.clone(), program)),
             None => program,
         };
         let mut handler: Arc<dyn Handler> = Arc::new(Builtin::new(names.clone(), live.clone(), handler));

@@ -5,7 +5,10 @@ use std::time::Duration;
 use http::HeaderName;
 
 use super::{Checker, Code};
-use crate::config::{Url, value::quote};
+use crate::{
+    config::{Url, value::quote},
+    http_client::tls,
+};
 
 pub(super) fn check(checker: &mut Checker<'_>) {
     let backend = &checker.config.backend;
@@ -16,6 +19,12 @@ pub(super) fn check(checker: &mut Checker<'_>) {
         checker.refuse(Code::Value, "backend.headers", message, "for example \"cookie\"");
     }
     let webhooks = &backend.webhooks;
+    if backend.url.iter().chain(&webhooks.url).any(Url::is_secure)
+        && let Some(Err(reason)) = backend.ca_file.as_deref().map(|file| tls(Some(file)))
+    {
+        let hint = "give the authority that signed the backend's certificate";
+        checker.refuse(Code::Tls, "backend.ca_file", format!("\"backend.ca_file\": {reason}"), hint);
+    }
     both_or_none(checker, ("backend.url", &backend.url), ("backend.hooks", backend.hooks.is_empty()));
     both_or_none(
         checker,

@@ -4,7 +4,7 @@
 
 use super::{Checker, Code, quote};
 use crate::config::{BridgeMode, Commands, Config, secret};
-use crate::http_client::roots;
+use crate::{http_client::tls, policy::Policy};
 
 /// Longest prefix of channels in bytes.
 const PREFIX_BYTES_MAX: usize = 64;
@@ -24,7 +24,7 @@ pub(super) fn check(checker: &mut Checker<'_>) {
         }
     }
     if url.tls
-        && let Err(reason) = roots(redis.ca_file.as_deref())
+        && let Err(reason) = tls(redis.ca_file.as_deref())
     {
         let message = format!("\"bridge.redis.ca_file\": {reason}");
         checker.refuse(Code::Tls, "bridge.redis.ca_file", message, "give the authority that signed Redis' certificate");
@@ -57,8 +57,7 @@ pub(super) fn check(checker: &mut Checker<'_>) {
 }
 
 fn exists(checker: &mut Checker<'_>, config: &Config, path: &str, name: &str) {
-    let written = config.namespaces.iter().any(|namespace| namespace.name == name);
-    if !written && !config.development {
+    if !Policy::new(config).has(name) {
         let message = format!("the bridge names the namespace {}, which does not exist", quote(name));
         checker.refuse(Code::Conflict, path, message, "write a [[namespace]] with this name");
     }

@@ -93,7 +93,7 @@ impl Shared {
                 assert_eq!(socket.join("").unwrap_err(), SayError::Name);
                 assert_eq!(socket.to("a\n").publish("x", args).unwrap_err(), SayError::Name);
                 assert_eq!(socket.broadcast().id("1").publish("x", args).unwrap_err(), SayError::Id);
-                let many = (0..65).fold(socket.broadcast(), |all, n| all.to(&n.to_string()));
+                let many = (0..2_049).fold(socket.broadcast(), |all, n| all.to(&n.to_string()));
                 assert_eq!(many.publish("x", args).unwrap_err(), SayError::TooManyRooms);
             }
             "leave and speak" => {

@@ -26,7 +26,7 @@ pub struct Broadcast {
     pub nsp: ByteString,
     /// Name and arguments.
     pub args: Args,
-    /// Its members are meant; none = everybody in the namespace.
+    /// Its members are meant; none = everybody in the namespace. An empty name matches no room.
     pub rooms: Vec<ByteString>,
     /// Their members are not meant.
     pub except: Vec<ByteString>,
@@ -171,46 +171,66 @@ fn event(message: &Bytes, reader: &mut Reader<'_>, limits: &DecoderLimits) -> Re
     }
 }
 
-/// How many entries a map has; what is left out has none.
+/// How many entries a map has. Emitters write an empty one as nil, as `[]` (PHP) or as `""` (Python).
 fn entries(reader: &mut Reader<'_>) -> Result<u64, MsgPackError> {
     let token = reader.token()?;
     if let Token::Map(entries) = token {
         return Ok(entries);
     }
-    if token == Token::Nil { Ok(0) } else { Err(MsgPackError::NotABroadcast) }
+    if is_empty(token) { Ok(0) } else { Err(MsgPackError::NotABroadcast) }
 }
 
-/// Names of rooms.
+fn is_empty(token: Token<'_>) -> bool {
+    matches!(token, Token::Nil | Token::Text("") | Token::Binary([]) | Token::Array(0) | Token::Map(0))
+}
+
+/// A list of rooms. PHP writes a list with gaps as a map, and a single value is a list of one.
 fn names(reader: &mut Reader<'_>) -> Result<Vec<ByteString>, MsgPackError> {
     let token = reader.token()?;
-    if let Token::Array(count) = token {
-        return (0..count).map(|_| name(reader.token()?)).collect();
-    }
-    if token == Token::Nil { Ok(Vec::new()) } else { Err(MsgPackError::NotABroadcast) }
-}
-
-/// The name of a room; some programs use numbers.
-fn name(token: Token<'_>) -> Result<ByteString, MsgPackError> {
-    if let Token::Text(name) = token {
-        Ok(name.into())
-    } else if let Token::Unsigned(number) = token {
-        Ok(number.to_string().into())
-    } else if let Token::Signed(number) = token {
-        Ok(number.to_string().into())
+    if is_empty(token) {
+        Ok(Vec::new())
+    } else if let Token::Array(count) = token {
+        (0..count).map(|_| next_name(reader)).collect()
+    } else if let Token::Map(count) = token {
+        (0..count).map(|_| reader.skip().and_then(|()| next_name(reader))).collect()
     } else {
-        Err(MsgPackError::NotABroadcast)
+        Ok(vec![name(token).unwrap_or_default()])
     }
 }
 
-/// Whether it is volatile, and the time for answers.
+/// The next value as a name. A value that is no name, such as `undefined`, becomes the empty name, which matches no room.
+fn next_name(reader: &mut Reader<'_>) -> Result<ByteString, MsgPackError> {
+    let token = reader.token()?;
+    if let Token::Array(count) = token {
+        (0..count).try_for_each(|_| reader.skip())?;
+    } else if let Token::Map(count) = token {
+        (0..2 * count).try_for_each(|_| reader.skip())?;
+    }
+    Ok(name(token).unwrap_or_default())
+}
+
+/// Text, or a number as text.
+fn name(token: Token<'_>) -> Result<ByteString, MsgPackError> {
+    match token {
+        Token::Text(name) => Ok(name.into()),
+        Token::Unsigned(number) => Ok(number.to_string().into()),
+        Token::Signed(number) => Ok(number.to_string().into()),
+        Token::Float(number) => Ok(number.to_string().into()),
+        Token::Nil | Token::Bool(_) | Token::Binary(_) | Token::Date(_) | Token::Array(_) | Token::Map(_) => {
+            Err(MsgPackError::NotABroadcast)
+        }
+    }
+}
+
+/// Whether the broadcast is volatile, and its timeout in milliseconds.
 fn flags(reader: &mut Reader<'_>) -> Result<(bool, u64), MsgPackError> {
     let (mut volatile, mut timeout) = (false, 0);
     for _ in 0..entries(reader)? {
         match reader.key()? {
             Key::Text("volatile") => volatile = reader.token()? == Token::Bool(true),
+            // Like `setTimeout`, this takes a fraction or a numeric string too.
             Key::Text("timeout") => {
-                let token = reader.token()?;
-                timeout = if let Token::Unsigned(timeout) = token { timeout } else { 0 };
+                timeout = next_name(reader)?.split('.').next().and_then(|whole| whole.parse().ok()).unwrap_or(0);
             }
             Key::Text(_) | Key::Number(_) => reader.skip()?,
         }
@@ -302,6 +322,22 @@ mod tests {
     }
 
     #[test]
+    fn empty_values_and_odd_rooms_are_read_as_emitters_mean_them() {
+        let rooms = |rooms: &str, flags: &str| {
+            let wire = format!("93a16182a47479706502a46461746191a17882a5726f6f6d73{rooms}a5666c616773{flags}");
+            Broadcast::decode(&bytes(&wire), &LIMITS).unwrap().rooms
+        };
+        for empty in ["c0", "a0", "90", "80"] {
+            assert_eq!(rooms(empty, empty), names(&[]), "{empty}");
+        }
+        // [nil], ["a", ["b"], 1.5], "a", {2: "a"}
+        assert_eq!(rooms("91c0", "80"), names(&[""]));
+        assert_eq!(rooms("93a16191a162cb3ff8000000000000", "80"), names(&["a", "", "1.5"]));
+        assert_eq!(rooms("a161", "80"), names(&["a"]));
+        assert_eq!(rooms("8102a161", "80"), names(&["a"]));
+    }
+
+    #[test]
     fn what_is_no_broadcast_is_refused() {
         use DecodeError as E;
         let packet = |inside: &str| format!("93a161{inside}80");
@@ -315,10 +351,6 @@ mod tests {
             (packet("82a47479706502a46461746191a7636f6e6e656374"), E::ReservedEvent),
             (packet("83a47479706502a46461746191a178a36e7370a178"), E::BadNamespace),
             (format!("{}00", packet("82a47479706502a46461746191a178")), E::MsgPack(MsgPackError::TrailingBytes)),
-            (
-                "93a16182a47479706502a46461746191a17881a5726f6f6d7391c0".to_owned(),
-                E::MsgPack(MsgPackError::NotABroadcast),
-            ),
         ] {
             assert_eq!(Broadcast::decode(&bytes(&wire), &LIMITS), Err(error), "{wire}");
         }

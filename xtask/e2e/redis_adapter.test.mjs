@@ -1,0 +1,180 @@
+// The bridge delivers what the Redis adapter delivers: odd and long lists of rooms, many open requests, a full or demoted Redis.
+
+import assert from "node:assert/strict";
+import { once } from "node:events";
+import { mkdtempSync, rmSync, writeFileSync } from "node:fs";
+import { connect as dial, createServer } from "node:net";
+import { tmpdir } from "node:os";
+import { join as path } from "node:path";
+import { after, afterEach, before, describe, test } from "node:test";
+import { closeAll, connect, freshRoom, gets, join, publish, range, received } from "./lib/client.mjs";
+import { startCluster } from "./lib/cluster.mjs";
+import { Redis } from "./lib/redis.mjs";
+import { until } from "./lib/wait.mjs";
+
+const WAIT_MS = 15_000;
+const PASSWORD = "not-the-default";
+const WEBSOCKET = { transports: ["websocket"] };
+
+describe("two nodes beside a Socket.IO server with the Redis adapter", () => {
+  const folder = mkdtempSync(path(tmpdir(), "starling-adapter-"));
+  let redis, standby, cluster, server, emitter, proxy, primary;
+
+  before(async () => {
+    [redis, standby] = [await Redis.start(folder, PASSWORD, ["unused"]), await Redis.start(folder, PASSWORD, ["unused"])];
+    primary = redis;
+    // The address that follows the primary, as a managed Redis has it.
+    proxy = createServer((near) => {
+      const far = dial(primary.port, "127.0.0.1");
+      near.on("error", () => far.destroy()).pipe(far).on("error", () => near.destroy()).pipe(near);
+    });
+    await once(proxy.listen(0, "127.0.0.1"), "listening");
+    writeFileSync(path(folder, "password"), PASSWORD, { mode: 0o600 });
+    writeFileSync(path(folder, "starling.toml"), `
+auth.anonymous = true
+socketio.max_payload = "2MiB"
+limits = {per_ip_rate = 0, messages_per_second = 0}
+[bridge.redis]
+url = "redis://127.0.0.1:${proxy.address().port}"
+password_file = "${path(folder, "password")}"
+mode = "both"
+commands = ["join", "leave"]
+[[namespace]]
+name = "/"
+allow_join = "anonymous"
+allow_publish = "anonymous"
+`);
+    cluster = await startCluster(2, ["--shards", "2", "--config", path(folder, "starling.toml")]);
+    [server, emitter] = [await redis.server(), await redis.emitter()];
+    await subscribed(redis, 2);
+  });
+  afterEach(closeAll);
+  after(async () => {
+    await cluster?.stop();
+    proxy?.close();
+    await Promise.all([redis?.stop(), standby?.stop()]);
+    rmSync(folder, { recursive: true, force: true });
+  });
+
+  /** Waits until one node leads and the request channel has `count` subscribers. */
+  async function subscribed(at, count) {
+    const client = await at.client();
+    const ready = async () => {
+      const leads = await Promise.all(cluster.nodes.map((node) => node.metric("starling_bridge_leads")));
+      const [, subscribers] = await client.sendCommand(["PUBSUB", "NUMSUB", "socket.io-request#/#"]);
+      return leads[0] + leads[1] === 1 && subscribers === count;
+    };
+    await until(ready, WAIT_MS, () => "a leader");
+  }
+  const logs = (pattern) =>
+    until(() => cluster.nodes.some(({ log }) => log.some((line) => pattern.test(line))), WAIT_MS, () => `${pattern} in a log`);
+
+  /** A member of these rooms on each node and, last, on the Socket.IO server. `heard` has the first arguments of "news". */
+  async function members(...rooms) {
+    const sockets = await Promise.all(cluster.nodes.map((node) => connect(node.url, WEBSOCKET)));
+    for (const socket of sockets) for (const room of rooms) await join(socket, room);
+    sockets.push(await connect(server.url, { ...WEBSOCKET, auth: { rooms } }));
+    return sockets.map((socket) => Object.assign(socket, { heard: received(socket, "news") }));
+  }
+
+  test("a value that is no room matches no socket, and never the whole namespace", async () => {
+    const room = freshRoom();
+    const sockets = await members(room);
+    for (const [at, odd] of [undefined, null, "", {}, "x".repeat(5_000)].entries()) {
+      emitter.to([odd]).emit("news", "for no socket");
+      emitter.in([odd]).socketsLeave(room);
+      emitter.to([odd, room]).except([odd]).emit("news", at);
+    }
+    for (const { heard } of sockets) {
+      await gets(heard, 5);
+      assert.deepEqual(heard, range(0, 5));
+    }
+  });
+
+  test("numeric rooms and event names, and an application's own auth events", async () => {
+    const sockets = (await members("4711")).slice(0, 2);
+    const names = sockets.map(() => []);
+    sockets.forEach((socket, at) => socket.onAny((name) => names[at].push(name)));
+    for (const name of [7, "7", "auth:logout", "auth:expired", "last"]) emitter.to(4711).emit(name);
+    for (const list of names) {
+      await gets(list, 4);
+      assert.deepEqual(list, [7, "7", "auth:logout", "last"]);
+    }
+    await logs(/WARN.*dropping an event from Redis.*auth:expired/);
+  });
+
+  test("a member of several of hundreds of rooms is reached once, in both directions", async () => {
+    const rooms = range(0, 700).map(freshRoom);
+    const sockets = [...await members(rooms[1], rooms[300], rooms[699]), ...await members(rooms[698])];
+    for (const n of range(0, 10)) emitter.to([...rooms, sockets[0].id]).emit("news", n);
+    const reply = await cluster.nodes[0].ask("/api/publish", JSON.stringify({ rooms, event: "news", args: ["api"] }));
+    assert.equal(reply.status, 200, await reply.text());
+    for (const { heard } of sockets) await gets(heard, 11);
+    sockets.forEach((socket, at) => socket.on("question", (ack) => ack(at)));
+    assert.deepEqual((await server.in(rooms).timeout(WAIT_MS).emitWithAck("question")).toSorted(), range(0, 6));
+    assert.equal((await server.in(rooms).fetchSockets()).length, 6);
+  });
+
+  test("more rooms than one broadcast may have are split", async () => {
+    const rooms = range(0, 2_100).map(freshRoom);
+    const sockets = [...await members(rooms[0]), ...await members(rooms[2_099])];
+    emitter.to(rooms).emit("news", 1);
+    for (const { heard } of sockets) await gets(heard, 1);
+  });
+
+  test("hundreds of open requests are all answered, while others wait for a silent client", async () => {
+    const room = freshRoom();
+    const [silent, busy] = await members(room);
+    const acks = [];
+    busy.on("question", (n, ack) => acks.push(() => ack(n)) === 400 && acks.forEach((send) => send()));
+    range(0, 50).forEach(() => server.to(silent.id).timeout(3_000).emit("question", () => {}));
+    const replies = range(0, 400).map((n) => server.to(busy.id).timeout(WAIT_MS).emitWithAck("question", n));
+    assert.deepEqual((await Promise.all(replies)).flat(), range(0, 400));
+    const lists = await Promise.all(range(0, 100).map(() => server.in(room).fetchSockets()));
+    assert.deepEqual(new Set(lists.map(({ length }) => length)), new Set([3]));
+  });
+
+  test("a late ack counts, and a timeout comes with the acks so far", async () => {
+    const room = freshRoom();
+    const [late] = await members(room);
+    late.on("question", (ack) => setTimeout(ack, 4_200, "late"));
+    const [error, replies] = await new Promise((done) => server.in(room).timeout(5_000).emit("question", (...all) => done(all)));
+    assert.deepEqual([error.message, replies], ["operation has timed out", ["late"]]);
+  });
+
+  test("a message of max_payload passes, and a larger one is logged with the setting", async () => {
+    const room = freshRoom();
+    const [{ heard }] = await members(room);
+    emitter.to(room).emit("news", "x".repeat(2_200_000));
+    emitter.to(room).emit("news", "x".repeat(2_090_000));
+    await gets(heard, 1);
+    assert.equal(heard[0].length, 2_090_000);
+    await logs(/WARN.*socketio\.max_payload/);
+  });
+
+  test("a message with an id is published while Redis is at maxmemory", async () => {
+    const [room, admin] = [freshRoom(), await redis.client()];
+    const [sender, , outside] = await members(room);
+    await admin.configSet("maxmemory", "1");
+    await publish(sender, room, "news", [1], { id: "full" });
+    await gets(outside.heard, 1);
+    await admin.configSet("maxmemory", "0");
+    await logs(/WARN.*maxmemory/);
+  });
+
+  test("after a failover the nodes leave the old primary, even if they only publish", async () => {
+    const room = freshRoom();
+    const [sender, other] = await members(room);
+    const [old, subscriber, published] = [await redis.client(), await standby.client(), []];
+    await subscriber.pSubscribe("socket.io#/#*", (message) => published.push(message));
+    primary = standby;
+    await old.sendCommand(["REPLICAOF", "127.0.0.1", `${standby.port}`]);
+    const moved = ({ log }) => /READONLY[^]*connected to Redis/.test(log.join("\n"));
+    await until(() => cluster.nodes.every(moved), WAIT_MS, () => "both nodes to reconnect");
+    await subscribed(standby, 1);
+    await publish(sender, room, "news", ["out"]);
+    await gets(published, 1);
+    (await standby.emitter()).to(room).emit("news", "in");
+    await gets(other.heard, 2);
+  });
+});
