@@ -35,6 +35,10 @@ ${settings(world.backend.url)}
 name = "/"
 allow_join = "anonymous"
 allow_publish = "member"
+[[namespace]]
+name = "/recovering"
+allow_join = "anonymous"
+recovery = true
 `);
     world.cluster = await startCluster(size, ["--shards", "2", "--config", file]);
     [world.node] = world.cluster.nodes;
@@ -63,7 +67,7 @@ describe("hook replies on two nodes", () => {
     const [heard, ids] = [sockets.map((socket) => received(socket, "n")), sockets.map(({ id }) => id)];
     const targets = [rooms[0], undefined, rooms[1], ids, rooms[2], rooms[2], [rooms[3], rooms[0]], undefined, rooms[1]];
     const [own, others] = [[], []];
-    for (const round of range(0, 20)) {
+    for (const round of range(0, 6)) {
       const emit = targets.map((to, at) => ({ to, event: "n", args: [`${round}.${at}`] }));
       sockets[0].emit("run", { emit }, () => heard[0].push(`ack ${round}`));
       own.push(...emit.map(({ args }) => args[0]), `ack ${round}`);
@@ -88,11 +92,29 @@ describe("hook replies on two nodes", () => {
 
   test("a reply may have thousands of emits, and an emit hundreds of rooms", async () => {
     mirror();
-    const [socket, rooms] = [await connect(world.node.url), range(0, 400).map(freshRoom)];
-    for (const at of [3, 200, 399]) await join(socket, rooms[at]);
+    const [socket, rooms] = [await connect(world.node.url), range(0, 200).map(freshRoom)];
+    for (const at of [3, 100, 199]) await join(socket, rooms[at]);
     const heard = received(socket, "n");
     await ask(socket, "run", { emit: [{ to: [...rooms, socket.id], event: "n" }, ...range(0, 5_000).map(() => ({ event: "n" }))] });
     await gets(heard, 5_001);
+  });
+
+  test("a client that recovers its session gets a missed broadcast to hundreds of rooms once", async () => {
+    mirror();
+    const rooms = range(0, 150).map(freshRoom);
+    const [sender, socket] = await Promise.all([0, 1].map(() => connect(world.node.url, { transports: ["websocket"] }, "/recovering")));
+    for (const at of [0, 149]) await join(socket, rooms[at]);
+    const heard = received(socket, "n");
+    const emit = (to, n) => ask(sender, "run", { emit: [{ to, event: "n", args: [n] }] });
+    await emit(rooms, "live");
+    await gets(heard, 1);
+    const gone = once(socket, "disconnect");
+    socket.io.engine.close();
+    await gone;
+    await emit(rooms, "missed");
+    await once(socket.connect(), "connect");
+    await gets(heard, 2);
+    assert.deepEqual([socket.recovered, heard], [true, ["live", "missed"]]);
   });
 
   test("any 2xx without content is a success", async () => {

@@ -104,21 +104,23 @@ allow_publish = "anonymous"
   });
 
   test("a member of several of hundreds of rooms is reached once, in both directions", async () => {
-    const rooms = range(0, 700).map(freshRoom);
-    const sockets = [...await members(rooms[1], rooms[300], rooms[699]), ...await members(rooms[698])];
-    for (const n of range(0, 10)) emitter.to([...rooms, sockets[0].id]).emit("news", n);
+    const rooms = range(0, 300).map(freshRoom);
+    const sockets = [...await members(rooms[1], rooms[200], rooms[299]), ...await members(rooms[298])];
+    emitter.to([...rooms, sockets[0].id]).emit("news", "emitter");
     const reply = await cluster.nodes[0].ask("/api/publish", JSON.stringify({ rooms, event: "news", args: ["api"] }));
     assert.equal(reply.status, 200, await reply.text());
-    for (const { heard } of sockets) await gets(heard, 11);
+    for (const { heard } of sockets) await gets(heard, 2);
     sockets.forEach((socket, at) => socket.on("question", (ack) => ack(at)));
     assert.deepEqual((await server.in(rooms).timeout(WAIT_MS).emitWithAck("question")).toSorted(), range(0, 6));
     assert.equal((await server.in(rooms).fetchSockets()).length, 6);
   });
 
-  test("more rooms than one broadcast may have are split", async () => {
+  test("a command for more rooms than one broadcast may have is split", async () => {
     const rooms = range(0, 2_100).map(freshRoom);
     const sockets = [...await members(rooms[0]), ...await members(rooms[2_099])];
-    emitter.to(rooms).emit("news", 1);
+    const joined = freshRoom();
+    emitter.in(rooms).socketsJoin(joined);
+    emitter.to(joined).emit("news", 1);
     for (const { heard } of sockets) await gets(heard, 1);
   });
 

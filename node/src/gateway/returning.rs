@@ -253,7 +253,7 @@ impl Gateway {
     /// Gives a client an event that it has not had yet.
     fn give_missed(&mut self, asker: &Asker, id: RoomId, spoken: &Spoken) {
         let Some(key) = self.rooms.get(id).map(|room| room.key.clone()) else { return };
-        let left_out = spoken.except.iter().any(|name| *name == asker.socket || self.is_in(asker, name));
+        let left_out = self.is_excluded(asker, &spoken.except);
         let Some(session) = self.session_of_mut(asker) else { return };
         let positions = session.entered(id).is_some_and(|entered| entered.manner.positions);
         let at = spoken.at.map(|at| (recovery::place(&key, at.lineage), at.n));
