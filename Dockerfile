@@ -1,4 +1,5 @@
 # The image of a node: one static binary, its licences and an empty data folder. No shell, no libc, no package to update.
+# Certificate authorities for HTTPS are built into the binary; SSL_CERT_FILE names a mounted file to use instead.
 #
 #   cargo xtask image            builds the static binary and lays out target/image
 #   docker build -t starling:0.1.0 .      (or podman, or buildah)

@@ -112,6 +112,11 @@ impl Client {
         Client { limits: Limits { answer_bytes, ..self.limits }, ..self.clone() }
     }
 
+    /// The same client, with more time for a request.
+    pub(crate) fn with_extra_time(&self, extra: Duration) -> Client {
+        Client { limits: Limits { timeout: self.limits.timeout + extra, ..self.limits }, ..self.clone() }
+    }
+
     /// Gets what the URL holds.
     ///
     /// # Errors

@@ -198,7 +198,9 @@ impl<'w> Delivery<'w> {
             event.call.append_to(&mut body);
         }
         body.push_str(&format!(r#"],"lost":{reported}}}"#));
-        let why = match courier.post(&self.client, body).await {
+        // A large event gets one more second per MiB.
+        let client = self.client.with_extra_time(Duration::from_secs(body.len() as u64 >> 20));
+        let why = match courier.post(&client, body).await {
             Ok(answer) if !answer.status.is_success() => Rejection::Status(answer.status),
             // Only a 2xx response can be too long, and its body does not matter.
             Ok(_) | Err(HttpError::TooLong(_)) => {
