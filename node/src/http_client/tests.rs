@@ -92,7 +92,7 @@ fn who_waits_for_a_turn_waits_within_his_own_time() {
         let (url, _) = server(String::new()).await;
         let limits = Limits { timeout: Duration::from_millis(500), concurrency: 1, ..LIMITS };
         let client = client(&url, limits);
-        let begun = crate::clock::now();
+        let begun = clock::now();
         let (first, second) = tokio::join!(client.get(), client.get());
         assert_eq!(first.unwrap_err(), HttpError::Timeout(limits.timeout));
         assert_eq!(second.unwrap_err(), HttpError::Timeout(limits.timeout));
