@@ -52,6 +52,7 @@ mod http_syntax;
 mod introduction;
 mod key;
 mod key_file;
+mod log_limit;
 mod mailbox;
 mod memory;
 mod message;
