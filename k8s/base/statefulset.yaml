@@ -150,7 +150,7 @@ spec:
     - metadata:
         name: data
       spec:
-        # One writer: sled locks its directory.
+        # One writer: the node locks its data directory.
         accessModes: ["ReadWriteOnce"]
         resources:
           requests:

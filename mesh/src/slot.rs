@@ -328,6 +328,8 @@ pub struct Slots {
     leaving: BTreeMap<NodeId, u64>,
     /// When each peer was heard last.
     heard: BTreeMap<NodeId, Instant>,
+    /// Bytes received from each peer at the last look.
+    received: BTreeMap<NodeId, u64>,
     /// Which shards of each peer have told their terms in which lanes, and how many shards it has.
     told: BTreeMap<NodeId, (BTreeSet<(u8, u8)>, u8)>,
     /// Everybody that could know of a slot's term has said so, or had its time.
@@ -413,6 +415,7 @@ impl Slots {
             members: BTreeMap::new(),
             leaving: BTreeMap::new(),
             heard: BTreeMap::new(),
+            received: BTreeMap::new(),
             told: BTreeMap::new(),
             settled: false,
             unsettled_since: None,

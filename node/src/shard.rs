@@ -90,14 +90,15 @@ impl Shard {
     /// Gives the gateway a message of a client, which has so many bytes; one that comes too late is refused, and costs no turn.
     /// Never call it from inside itself.
     pub(crate) fn hear(&self, bytes: usize, late: bool, message: impl FnOnce(&mut Gateway)) {
-        if !late {
-            self.heard.set(self.heard.get() + bytes + RECORD_BYTES);
-        }
         self.with(|gateway| {
             gateway.set_late(late);
             message(gateway);
             gateway.set_late(false);
         });
+        // Counted afterwards, so that a message larger than the store's queue is not refused for its own size.
+        if !late {
+            self.heard.set(self.heard.get() + bytes + RECORD_BYTES);
+        }
     }
 
     /// Whether a turn is due before clients say more.

@@ -103,9 +103,15 @@ impl Slots {
         self.heard.insert(node, now);
     }
 
-    /// Bytes from `node` have arrived. Its heartbeats may be queued behind a large frame, so this counts as one.
-    pub fn handle_traffic(&mut self, node: NodeId, now: Instant) {
-        self.note_heard(node, now);
+    /// Call this before [`Slots::handle_timeout`], with the bytes received from each peer so far. A peer's heartbeats may be queued
+    /// behind a large frame, so any bytes from it count as one.
+    pub fn look_at_traffic(&mut self, received: impl Fn(NodeId) -> u64, now: Instant) {
+        for node in &self.links {
+            let bytes = received(*node);
+            if self.received.insert(*node, bytes).is_some_and(|before| before < bytes) {
+                self.heard.insert(*node, now);
+            }
+        }
     }
 
     /// The timers came. If they are late, the silence of others says nothing.

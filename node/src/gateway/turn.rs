@@ -8,7 +8,7 @@ use std::{cmp::Reverse, collections::BTreeMap, sync::Arc, time::Instant};
 
 use bytes::Bytes;
 use mesh::{
-    NodeId, SendError,
+    LANES, NodeId, SendError,
     slot::{Effect, Output},
 };
 use persistence::Query;
@@ -34,6 +34,9 @@ impl Gateway {
         self.renew_settings();
         if self.slots.poll_timeout().is_none_or(|at| at <= now) {
             self.look_at_store(0);
+            if let Some(mesh) = &self.context.mesh {
+                self.slots.look_at_traffic(|node| (0..LANES).map(|lane| mesh.received_bytes(node, lane)).sum(), now);
+            }
             self.slots.handle_timeout(now, clock::wall_ms());
         }
         self.handle_timers(now);

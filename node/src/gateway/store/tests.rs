@@ -78,7 +78,7 @@ fn frame(room: &str, n: u64) -> Frame {
         n,
         prev: n - 1,
         origin: Origin { node: NodeId(0), generation: 1, shard: 0, oseq: n },
-        time_ms: 1,
+        time_ms: clock::wall_ms(),
         flags: 0,
         id: "".into(),
         from: "".into(),
