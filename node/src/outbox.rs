@@ -90,7 +90,10 @@ impl Outbox {
 
     /// Writes frames that others get too; what the kernel does not take stays shared with them.
     pub(crate) fn write_shared(&mut self, tcp: &Tcp, frames: &Bytes) -> Progress {
-        self.offer(tcp, frames, |lag, written| lag.push_shared(frames.slice(written..)))
+        self.offer(tcp, frames, |lag, written| {
+            lag.allow_for(frames);
+            lag.push_shared(frames.slice(written..));
+        })
     }
 
     /// Writes a stream's turn (`turn` stands in its log from `start` on), or notes that this connection is behind.
@@ -100,6 +103,7 @@ impl Outbox {
     pub(crate) fn write_turn(&mut self, tcp: &Tcp, stream: StreamId, start: u64, turn: &[u8]) -> (Progress, bool) {
         let mut cursor = false;
         let progress = self.offer(tcp, turn, |lag, written| {
+            lag.allow_for(turn);
             cursor = lag.push_room(stream, start + written as u64, turn.len() - written);
         });
         (progress, cursor)

@@ -50,8 +50,8 @@ pub(super) struct Lag {
     room_bytes: usize,
     /// Bytes of those that only this connection gets.
     own_bytes: usize,
-    /// The most bytes that a room added at once.
-    largest_turn: usize,
+    /// The largest frame that a room added.
+    largest_in_rooms: usize,
     /// The largest frame among its own bytes.
     largest_own: usize,
     /// The first so many bytes are the rest of a frame whose beginning has left.
@@ -80,7 +80,7 @@ impl Lag {
     /// Whether it is too much even for a moment. Tiny messages of rooms that take turns cost more in segments than in bytes.
     pub(super) fn is_over(&self, queue_bytes: usize) -> bool {
         self.room_bytes + self.segments.len() * size_of::<Segment>()
-            > behind_max(queue_bytes) + burst_allowance(self.largest_turn)
+            > behind_max(queue_bytes) + burst_allowance(self.largest_in_rooms)
             || self.own_bytes > OWN_BYTES_MAX.max(queue_bytes) + OWN_LARGE_FRAMES * self.largest_own
     }
 
@@ -94,11 +94,7 @@ impl Lag {
 
     /// Adds frames that only this connection gets, except for the first `written` bytes.
     pub(super) fn push_own(&mut self, frames: &[u8], written: usize) {
-        let mut rest = frames;
-        while let Ok(Some((_, _, length))) = next_frame(rest) {
-            self.largest_own = self.largest_own.max(length);
-            rest = &rest[length..];
-        }
+        self.largest_own = self.largest_own.max(largest_frame(frames));
         let bytes = &frames[written..];
         self.own_bytes += bytes.len();
         if let Some(Segment::Own(last)) = self.segments.back_mut() {
@@ -107,17 +103,23 @@ impl Lag {
         self.segments.push_back(Segment::Own(bytes.into()));
     }
 
+    /// Raises the allowance for large messages to suit these frames of a room, which are about to be added.
+    pub(super) fn allow_for(&mut self, frames: &[u8]) {
+        // Most turns are too short to raise it, and need not be parsed.
+        if burst_allowance(frames.len()) > burst_allowance(self.largest_in_rooms) {
+            self.largest_in_rooms = self.largest_in_rooms.max(largest_frame(frames));
+        }
+    }
+
     /// Adds what a room said and no log has.
     pub(super) fn push_shared(&mut self, bytes: Bytes) {
         self.room_bytes += bytes.len();
-        self.largest_turn = self.largest_turn.max(bytes.len());
         self.segments.push_back(Segment::Shared(bytes));
     }
 
     /// Adds so many bytes of a room's log; whether that made a new cursor.
     pub(super) fn push_room(&mut self, stream: StreamId, from: u64, bytes: usize) -> bool {
         self.room_bytes += bytes;
-        self.largest_turn = self.largest_turn.max(bytes);
         let to = from + bytes as u64;
         if let Some(Segment::Room { stream: last, to: end, .. }) = self.segments.back_mut()
             && (*last, *end) == (stream, from)
@@ -178,6 +180,16 @@ impl Lag {
     }
 }
 
+/// The length of the largest of these frames.
+fn largest_frame(mut frames: &[u8]) -> usize {
+    let mut largest = 0;
+    while let Ok(Some((_, _, length))) = next_frame(frames) {
+        largest = largest.max(length);
+        frames = &frames[length..];
+    }
+    largest
+}
+
 /// The first place between two frames that is not before `least`; one of them starts at `start`.
 fn boundary(bytes: &[u8], mut start: usize, least: usize) -> usize {
     while start < least {
@@ -195,7 +207,7 @@ mod tests {
 
     fn behind(bytes: usize) -> Lag {
         let mut lag = Lag::default();
-        vec![0; bytes].chunks(60_000).for_each(|turn| lag.push_shared(Bytes::copy_from_slice(turn)));
+        lag.push_shared(vec![0; bytes].into());
         lag
     }
 
@@ -237,14 +249,18 @@ mod tests {
                 };
                 (0..100).take_while(fits).count()
             };
-            assert_eq!(fitting(&|lag| lag.push_shared(frame.clone())), in_rooms);
+            let from_room = |lag: &mut Lag| {
+                lag.allow_for(&frame);
+                lag.push_shared(frame.clone());
+            };
+            assert_eq!(fitting(&from_room), in_rooms);
             assert_eq!(fitting(&|lag| lag.push_own(&frame, 0)), own);
         }
     }
 
     #[test]
     fn a_burst_has_a_bound_in_which_its_bookkeeping_counts() {
-        assert!(!behind(BURST_BYTES - 10 * QUEUE).is_over(QUEUE) && behind(BURST_BYTES + QUEUE).is_over(QUEUE));
+        assert!(!behind(BURST_BYTES).is_over(QUEUE) && behind(BURST_BYTES + QUEUE).is_over(QUEUE));
         let mut lag = Lag::default();
         (0..BURST_BYTES / 16).for_each(|_| lag.push_shared(Bytes::from_static(b"x")));
         assert!(lag.is_over(QUEUE));

@@ -143,8 +143,8 @@ pub(crate) struct Stream {
     /// Frames that no member was given yet.
     frames: u64,
     pub(super) cursors: usize,
-    /// The most bytes that members were given at once since the log last had no cursor.
-    largest_turn: u64,
+    /// The largest message since the log was last empty.
+    largest: usize,
     /// It waits to be served.
     queued: bool,
 }
@@ -186,6 +186,7 @@ impl Stream {
             return false;
         }
         let from = self.log.end();
+        self.largest = payload.len().max(if self.log.bytes.is_empty() { 0 } else { self.largest });
         self.log.bytes.extend_from_slice(payload);
         self.frames += 1;
         if !except.is_empty() {
@@ -219,7 +220,6 @@ impl Stream {
 
     /// Lends its log for members to be served from, and how many deliveries nobody has counted yet.
     pub(super) fn lend(&mut self) -> (Log, u64) {
-        self.largest_turn = self.waits_with().max(if self.cursors == 0 { 0 } else { self.largest_turn });
         (std::mem::take(&mut self.log), std::mem::take(&mut self.frames) * self.members.len() as u64)
     }
 
@@ -252,7 +252,7 @@ impl Stream {
     /// Begins the next round, and forgets what nobody needs; a cursor further behind than `log_bytes_max`, plus the
     /// allowance for large messages, may lose its bytes.
     pub(super) fn end_round(&mut self, log_bytes_max: usize) {
-        let log_bytes_max = log_bytes_max + burst_allowance(usize::try_from(self.largest_turn).unwrap_or(0));
+        let log_bytes_max = log_bytes_max + burst_allowance(self.largest);
         let end = self.log.end();
         self.given = self.members.values().copied().min().unwrap_or(end);
         self.backwards ^= self.given == end;
