@@ -94,6 +94,7 @@ pub fn bind(config: Config) -> Result<Driver, BindError> {
         view: ArcSwap::new(membership.view()),
         address: bound.address,
         buffers: (bound.receive_buffer, bound.send_buffer),
+        seeded: 0.into(),
         counters: Counters::default(),
         refusals: Refusals::default(),
     };

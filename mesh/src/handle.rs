@@ -8,7 +8,7 @@ use std::{
     net::SocketAddr,
     sync::{
         Arc,
-        atomic::{AtomicU64, Ordering::Relaxed},
+        atomic::{AtomicU64, AtomicUsize, Ordering::Relaxed},
     },
     time::Duration,
 };
@@ -38,6 +38,8 @@ pub(crate) struct Shared {
     pub(crate) view: ArcSwap<View>,
     pub(crate) address: SocketAddr,
     pub(crate) buffers: (usize, usize),
+    /// The number of other nodes that the seeds name.
+    pub(crate) seeded: AtomicUsize,
     pub(crate) counters: Counters,
     pub(crate) refusals: Refusals,
 }
@@ -254,6 +256,11 @@ impl Mesh {
     /// Bytes that wait in a lane to a node; 0 where there is no link.
     pub fn queued_bytes(&self, to: NodeId, lane: u8) -> usize {
         self.shared.links.load().get(&to).and_then(|link| link.lane(lane)).map_or(0, Lane::queued_bytes)
+    }
+
+    /// The number of other nodes that the seeds name, by their last resolution.
+    pub fn seeded_peers(&self) -> usize {
+        self.shared.seeded.load(Relaxed)
     }
 
     /// Bytes received in a lane from a node since its link came up; 0 without a link. The count also grows while a large frame

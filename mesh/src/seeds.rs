@@ -32,6 +32,8 @@ pub(crate) struct Seeds {
     dialling: BTreeSet<SocketAddr>,
     /// Addresses that are or turned out to be ourselves.
     ourselves: BTreeSet<SocketAddr>,
+    /// The result of the last resolution.
+    resolved: Vec<SocketAddr>,
 }
 
 impl Seeds {
@@ -52,6 +54,7 @@ impl Seeds {
             resolving: false,
             dialling: BTreeSet::new(),
             ourselves: ourselves.into(),
+            resolved: Vec::new(),
         }
     }
 
@@ -79,11 +82,17 @@ impl Seeds {
         linked: impl Fn(SocketAddr) -> bool,
     ) -> Vec<SocketAddr> {
         self.resolving = false;
+        self.resolved.clone_from(&found);
         let fresh =
             |addr: &SocketAddr| !self.ourselves.contains(addr) && !self.dialling.contains(addr) && !linked(*addr);
         let dial: Vec<_> = found.into_iter().filter(fresh).collect();
         self.dialling.extend(&dial);
         dial
+    }
+
+    /// The number of other nodes that the seeds name.
+    pub(crate) fn others(&self) -> usize {
+        self.resolved.iter().filter(|addr| !self.ourselves.contains(addr)).count()
     }
 
     /// A dial of this address, perhaps one of ours, is over.

@@ -338,6 +338,8 @@ pub struct Slots {
     /// When the first view came, and whether that was a moment ago.
     viewed_at: Option<Instant>,
     young: bool,
+    /// Other nodes that the seeds name.
+    expected_peers: usize,
     ticked: Option<Instant>,
     beat_at: Option<Instant>,
     /// The newest term of every slot that this node has heard of, and its part in it.
@@ -421,6 +423,7 @@ impl Slots {
             unsettled_since: None,
             viewed_at: None,
             young: true,
+            expected_peers: 0,
             ticked: None,
             beat_at: None,
             seats: BTreeMap::new(),

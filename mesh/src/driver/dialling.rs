@@ -5,7 +5,7 @@
 use std::{
     collections::BTreeMap,
     net::SocketAddr,
-    sync::Arc,
+    sync::{Arc, atomic::Ordering::Relaxed},
     time::{Duration, Instant},
 };
 
@@ -60,6 +60,7 @@ impl Dialling {
         while let Some((node, addr)) = self.peers.poll_dial(now) {
             self.dial(Some(node), addr);
         }
+        self.shared.seeded.store(self.seeds.others(), Relaxed);
         let due = self.seeds.poll_timeout();
         self.peers.poll_timeout().map_or(due, |at| due.min(at))
     }

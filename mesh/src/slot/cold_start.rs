@@ -59,6 +59,12 @@ impl Slots {
         }
     }
 
+    /// Sets the number of other nodes that this one was configured to find. While some are missing and no slot has an owner, a node
+    /// that has just started waits for them before it starts a lineage.
+    pub fn set_expected_peers(&mut self, peers: usize) {
+        self.expected_peers = peers;
+    }
+
     fn decode_saved(&self, number: u16, bytes: &Bytes) -> Option<Saved> {
         let Some(saved) = Saved::decode(bytes) else {
             // A node without a mesh saved this. Version 0.1 also did so in a cluster, where it proves nothing, but wrote no marker.
@@ -213,8 +219,10 @@ impl Slots {
         {
             return self.resume(number, proof, book, now, now_ms);
         }
-        // During a cold start even a slot that no node has advertised may have history on one that is still starting.
-        let is_cold = self.young && !self.dormant.is_empty();
+        // During a cold start even a slot that no node has advertised may have history on one that is still starting. Nodes with
+        // empty disks start first, and know only from their seeds that others are missing.
+        let misses_peers = self.seats.is_empty() && self.links.len() < self.expected_peers;
+        let is_cold = self.young && (misses_peers || !self.dormant.is_empty());
         if !is_cold || (self.dormant.contains(number) && self.holders_are_present(number) == Some(true)) {
             self.begin_lineage(number, now, now_ms);
         }

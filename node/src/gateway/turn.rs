@@ -35,6 +35,7 @@ impl Gateway {
         if self.slots.poll_timeout().is_none_or(|at| at <= now) {
             self.look_at_store(0);
             if let Some(mesh) = &self.context.mesh {
+                self.slots.set_expected_peers(mesh.seeded_peers());
                 self.slots.look_at_traffic(|node| (0..LANES).map(|lane| mesh.received_bytes(node, lane)).sum(), now);
             }
             self.slots.handle_timeout(now, clock::wall_ms());

@@ -87,7 +87,7 @@ impl Storm {
     /// A process starts on the node's volume.
     pub(super) fn start(&mut self, at: usize) {
         let (seed, started_ms) = (self.rng.next(), self.wall(at));
-        let node = &mut self.nodes[at];
+        let (peers, node) = (self.plan.ends_with.max(self.plan.begins_with) - 1, &mut self.nodes[at]);
         if node.is_up() {
             return;
         }
@@ -105,6 +105,7 @@ impl Storm {
         };
         let mut slots = Slots::new(config);
         slots.restore(Some(&node.store.open()));
+        slots.set_expected_peers(peers);
         (node.slots, node.handover, node.store_failed) = (Some(slots), None, false);
         (node.ready, node.draining, node.paused, node.alarm) = (false, None, None, None);
         node.holds.clear();

@@ -100,9 +100,10 @@ impl Storm {
         }
         self.wait_until("all nodes have exited", |storm| storm.alive().is_empty())?;
         self.plan.ends_with = starting;
-        for at in 0..starting {
+        // Nodes with empty disks start faster.
+        for at in (0..starting).rev() {
             self.start(at);
-            let wait = self.rng.below(400);
+            let wait = self.rng.below(400) + if at == self.plan.begins_with { 1_000 } else { 0 };
             self.pass(wait).then_some(())?;
         }
         Some(())
