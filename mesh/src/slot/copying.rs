@@ -119,9 +119,13 @@ impl Slots {
         for number in copies.map(|(number, _)| *number).collect::<Vec<_>>() {
             self.requests.cancel(number);
             if let Some(copy) = self.seats.get_mut(&number).and_then(Seat::copy_mut)
-                && matches!(copy.hole, Hole::Disk(_))
+                && let Some(book) = &copy.book
             {
-                copy.restart();
+                // Frames that arrived in the lane may be lost too.
+                copy.fence = book.shown;
+                if matches!(copy.hole, Hole::Disk(_)) {
+                    copy.restart();
+                }
             }
             self.continue_copy(number);
             self.due_acks.insert(number);

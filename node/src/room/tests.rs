@@ -239,11 +239,16 @@ fn events_follow_their_position_for_those_who_asked_until_they_leave() {
     assert_eq!((room.members().count(), room.forms().len()), (2, 2));
     let payload = frames(&[event(r#"["e",1]"#)], Parser::Json).into();
     rooms.append(id, &payload, Saying { at: Some(Stamp { lineage: 10, n: 7 }), ..Saying::default() }, nowhere).unwrap();
-    rooms.append(id, &payload, but(&["me".into()]), nowhere).unwrap();
+    rooms.append(id, &payload, Saying { volatile: true, ..but(&["me".into()]) }, nowhere).unwrap();
+    rooms.append(id, &payload, Saying::default(), nowhere).unwrap();
     let positioned = StreamId { room: id, form: positions };
-    assert_eq!(said(&mut rooms, json(id)).unwrap().0, payload.repeat(2));
-    let placed = [nowhere(&RoomKey::new("/", "a")), payload].concat();
-    assert_eq!(said(&mut rooms, positioned).unwrap().0, placed.repeat(2));
+    assert_eq!(said(&mut rooms, json(id)).unwrap().0, payload.repeat(3));
+    let placed = [nowhere(&RoomKey::new("/", "a")), payload.clone()].concat();
+    assert_eq!(
+        said(&mut rooms, positioned).unwrap().0,
+        [&placed.repeat(2), &payload[..]].concat(),
+        "a notice has none"
+    );
     let place = placed.len() as u64;
     assert_eq!(skips(&rooms, positioned), [(place, 2 * place)], "who must not get an event does not get its position");
     let room = rooms.get_mut(id).unwrap();

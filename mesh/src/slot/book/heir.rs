@@ -60,8 +60,10 @@ impl Book {
     pub(crate) fn recall(&mut self, frame: &Frame, now: Instant, now_ms: u64) {
         let stamp = Stamp { lineage: frame.lineage, n: frame.n };
         let age = Duration::from_millis(now_ms.saturating_sub(frame.time_ms));
-        // Remembering every frame on disk would take memory in proportion to the store.
-        if (frame.is_again() || age < AGAIN_WINDOW) && self.origins.stamped(frame.origin).is_none() {
+        // Remembering every frame would take memory in proportion to the store. Other nodes do not send an old frame again if the
+        // book lists its lineage.
+        let is_listed = self.starts.of(frame.n).is_some_and(|term| term.lineage == frame.lineage);
+        if (frame.is_again() || age < AGAIN_WINDOW || !is_listed) && self.origins.stamped(frame.origin).is_none() {
             self.origins.record_again(frame.origin, stamp, now);
         }
         if age < ID_WINDOW && !frame.id.is_empty() && self.ids.answer(&frame.room, &frame.id, now).is_none() {

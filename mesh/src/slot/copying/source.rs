@@ -34,6 +34,10 @@ impl Slots {
     /// Another node requests a page.
     pub(in super::super) fn handle_copy_request(&mut self, request: u64, slot: u16, body: &[u8]) {
         let Some(PageRequest { hole, fence, since }) = PageRequest::decode(body) else { return self.refuse(request) };
+        if self.seats.get(&slot).and_then(Seat::lead).is_some_and(|lead| lead.recalls) {
+            // The first page lists the publishes that the slot has, and the owner is still reading them from its disk.
+            return self.refuse(request);
+        }
         if hole != Hole::Starts
             && !self.disk.is_complete(slot)
             && let Some(lead) = self.seats.get_mut(&slot).and_then(Seat::lead_mut)
