@@ -124,7 +124,7 @@ impl Budget {
     }
 
     /// The segments to reclaim next, the most profitable first. Their live records take at most the reserve, unless a single
-    /// segment is larger, and never more than `free`.
+    /// segment is larger, and never more than `free`. The logs that compaction holds in memory are bounded by the reserve too.
     pub(crate) fn victims(&self, segments: &Segments, occasion: Occasion, free: u64) -> Vec<u64> {
         let totals = segments.totals();
         let segment_bytes = self.segment_bytes(totals.bytes);
@@ -145,10 +145,11 @@ impl Budget {
         };
         let mut found: Vec<_> = segments.iter().filter(|(id, it)| !it.is_pinned() && is_victim(*id, it)).collect();
         found.sort_by_key(|(_, segment)| segment.live_bytes() * 1024 / segment.bytes().max(1));
-        let (mut victims, mut copied) = (Vec::new(), 0);
+        let (mut victims, mut copied, mut logs) = (Vec::new(), 0, 0);
         for (id, segment) in found {
             copied += segment.live_bytes();
-            if copied > free || copied > self.reserve() && !victims.is_empty() {
+            logs += if segment.live_bytes() > 0 { segment.state().log_len } else { 0 };
+            if copied > free || copied.max(logs) > self.reserve() && !victims.is_empty() {
                 break;
             }
             victims.push(id);

@@ -10,6 +10,7 @@
 
 use std::{
     fs::{self, File},
+    io,
     path::{Path, PathBuf},
 };
 
@@ -50,10 +51,7 @@ impl Catalog {
 
     /// The last checkpoint that was saved; the default if there is none.
     pub(crate) fn load(&self) -> Result<Checkpoint, Fault> {
-        let mut all = fsutil::numbered(&self.root, PREFIX)?.into_iter();
-        let Some((_, dir)) = all.rfind(|(_, dir)| dir.join(READY_FILE).exists()) else {
-            return Ok(Checkpoint::default());
-        };
+        let Some(dir) = self.newest_ready()? else { return Ok(Checkpoint::default()) };
         let db = Database::open(&dir, self.options)?;
         let mut rows = db.rows(TREE)?;
         db.close()?;
@@ -90,10 +88,19 @@ impl Catalog {
         fsutil::numbered(&self.root, PREFIX).into_iter().flatten().map(|(_, dir)| fsutil::size(&dir)).sum()
     }
 
+    fn newest_ready(&self) -> Result<Option<PathBuf>, Fault> {
+        for (_, dir) in fsutil::numbered(&self.root, PREFIX)?.into_iter().rev() {
+            if is_ready(&dir)? {
+                return Ok(Some(dir));
+            }
+        }
+        Ok(None)
+    }
+
     /// Writes all rows into a new database and deletes the older ones.
     fn rewrite(&mut self, rows: &Rows, progress: Progress<'_>) -> Result<Database, Fault> {
         // Attempts on a failing disk must not pile up.
-        self.delete(|dir| !dir.join(READY_FILE).exists())?;
+        self.delete(|dir| Ok(!is_ready(dir)?))?;
         progress()?;
         self.last_number += 1;
         let dir = self.root.join(format!("{PREFIX}{}", self.last_number));
@@ -117,13 +124,26 @@ impl Catalog {
         sync(&dir)?;
         sync(&self.root)?;
         progress()?;
-        self.delete(|other| other != dir)?;
+        self.delete(|other| Ok(other != dir))?;
         Ok(db)
     }
 
-    fn delete(&self, doomed: impl Fn(&Path) -> bool) -> Result<(), Fault> {
+    fn delete(&self, doomed: impl Fn(&Path) -> io::Result<bool>) -> Result<(), Fault> {
         let older = fsutil::numbered(&self.root, PREFIX)?.into_iter().filter(|(number, _)| *number <= self.last_number);
-        Ok(older.filter(|(_, dir)| doomed(dir)).try_for_each(|(_, dir)| fsutil::remove(&dir))?)
+        for (_, dir) in older {
+            if doomed(&dir)? {
+                fsutil::remove(&dir)?;
+            }
+        }
+        Ok(())
+    }
+}
+
+/// Whether the catalog in `dir` was written completely. An I/O error must not pass for a missing file.
+fn is_ready(dir: &Path) -> io::Result<bool> {
+    match dir.join(READY_FILE).try_exists() {
+        Err(error) if error.kind() == io::ErrorKind::NotADirectory => Ok(false),
+        found => found,
     }
 }
 

@@ -73,7 +73,7 @@ pub(crate) struct SlotState {
     pub(crate) head: u64,
     /// The highest offset that retention or a lost disk may have taken.
     pub(crate) trimmed: u64,
-    /// A record up to this offset and before `floor_ms` is dropped on arrival: retention has taken its successors, so it
+    /// A record up to this offset and before `floor_ms` is dropped on arrival: eviction has taken its successors, so it
     /// would be followed by a gap.
     pub(crate) floor_n: u64,
     pub(crate) floor_ms: u64,

@@ -58,14 +58,12 @@ fn copy(disk: &Disk, segment: u64, batch: &[Live<'_>]) -> Result<(), Fault> {
     let items: Vec<Item<'_>> = batch.iter().map(|(header, _)| Item::Record(*header)).collect();
     let frame = frame::encode(frame::COMPACTED, &items);
     let end = disk.index()?.segments().end(segment);
-    disk.write_copies(end, &stored, &frame)?;
-
-    let mut index = disk.index()?;
-    let copies: Vec<_> = batch.iter().map(|(header, place)| (*header, index.segments().is_live(*place))).collect();
-    let mut staged = Staged::default();
-    index.restore(segment, frame.len() as u64, copies.into_iter(), &mut staged);
-    index.insert(&mut staged);
-    Ok(())
+    disk.write_copies(end, &stored, &frame, |index| {
+        let copies: Vec<_> = batch.iter().map(|(header, place)| (*header, index.segments().is_live(*place))).collect();
+        let mut staged = Staged::default();
+        index.restore(segment, frame.len() as u64, copies.into_iter(), &mut staged);
+        index.insert(&mut staged);
+    })
 }
 
 /// Splits records into runs of at most `bytes`, or of one larger record.

@@ -123,7 +123,7 @@ impl Directory {
     fn migrate(&self, old: Database, options: Options) -> Result<(), Fault> {
         let (root, next) = (self.path(STORE_DIR), self.path(NEXT_DIR));
         tracing::info!(bytes = fsutil::size(&root), "migrating the store to schema {}", schema::SCHEMA);
-        let built = schema::create(&next, self.options()).and_then(|()| {
+        let built = schema::create(&next, self.options()).map_err(Fault::in_new_store).and_then(|()| {
             let files = Files::open(&self.config.dir, &next, self.options())?;
             legacy::migrate(old, options, Arc::new(files), Budget::new(self.config.retention, self.config.max_bytes))
         });

@@ -23,7 +23,7 @@ use crate::{
     checkpoint::{Checkpoint, Run},
     error::Fault,
     frame::{self, FileId, Header, Item},
-    index::{Cutoff, End, Index, Place},
+    index::{Cutoff, End, Index, Place, Removal},
     signal::lock,
     volume::Volume,
     watchdog::Watchdog,
@@ -53,7 +53,7 @@ pub(crate) struct Disk {
     /// Held during a sync, so that a second one does not return before the files of the first are durable.
     syncing: Mutex<()>,
     saved: Mutex<Arc<Checkpoint>>,
-    /// Bytes that compaction has copied since the last checkpoint.
+    /// Bytes that compaction has copied since the last checkpoint. It changes only while `index` is locked.
     copied: AtomicU64,
     /// Bytes that were appended since the last checkpoint.
     appended: AtomicU64,
@@ -175,9 +175,19 @@ impl Disk {
     }
 
     /// Writes a frame of records that compaction copies. They count against its reserve until the next checkpoint.
-    pub(crate) fn write_copies(&self, end: End, stored: &[Bytes], frame: &[u8]) -> Result<(), Fault> {
+    /// `apply` must add them to the index.
+    pub(crate) fn write_copies(
+        &self,
+        end: End,
+        stored: &[Bytes],
+        frame: &[u8],
+        apply: impl FnOnce(&mut Index),
+    ) -> Result<(), Fault> {
+        self.write(end, stored.iter().map(|stored| &stored[..]), frame)?;
+        let mut index = self.index()?;
+        apply(&mut index);
         self.copied.fetch_add((frame.len() + stored.iter().map(Bytes::len).sum::<usize>()) as u64, Relaxed);
-        self.write(end, stored.iter().map(|stored| &stored[..]), frame)
+        Ok(())
     }
 
     /// Syncs the files of a segment that compaction wrote.
@@ -207,10 +217,10 @@ impl Disk {
             sync()?;
             self.save(checkpoint)?;
         }
-        for id in &obsolete {
-            FileId::both(*id).into_iter().try_for_each(|file| self.truncate(file, None))?;
-            self.index()?.segments_mut().remove(*id);
-        }
+        obsolete.iter().flat_map(|id| FileId::both(*id)).try_for_each(|file| self.truncate(file, None))?;
+        // The copies replace their originals in one step, or the writer would see space that is not free.
+        let mut index = self.index()?;
+        obsolete.iter().for_each(|id| index.segments_mut().remove(*id));
         self.copied.store(0, Relaxed);
         Ok(obsolete.len())
     }
@@ -240,13 +250,14 @@ impl Disk {
     }
 
     /// Removes the records up to `cutoff` from the index, and returns their count.
-    pub(crate) fn trim(&self, cutoff: Cutoff, now_ms: u64) -> Result<usize, Fault> {
+    pub(crate) fn trim(&self, cutoff: Cutoff, now_ms: u64, removal: Removal) -> Result<usize, Fault> {
         let slots = self.index()?.slots().len();
-        (0..slots).map(|slot| Ok(self.index()?.trim(slot, cutoff, now_ms))).sum()
+        (0..slots).map(|slot| Ok(self.index()?.trim(slot, cutoff, now_ms, removal))).sum()
     }
 
     pub(crate) fn expire(&self, now_ms: u64) -> Result<(), Fault> {
-        self.budget.expired_ms(now_ms).map_or(Ok(()), |time_ms| self.trim(Cutoff::at(time_ms), now_ms).map(drop))
+        let Some(time_ms) = self.budget.expired_ms(now_ms) else { return Ok(()) };
+        self.trim(Cutoff::at(time_ms), now_ms, Removal::Expiry).map(drop)
     }
 
     fn save(&self, checkpoint: Checkpoint) -> Result<(), Fault> {

@@ -129,3 +129,13 @@ pub(crate) enum Fault {
         supported: u64,
     },
 }
+
+impl Fault {
+    /// For a fault of the store that a migration builds. Damage there must not quarantine the intact old store.
+    pub(crate) fn in_new_store(self) -> Fault {
+        if let Fault::Damaged(reason) = self {
+            return Fault::Io(io::Error::other(format!("the migration cannot write the new store: {reason}")));
+        }
+        self
+    }
+}

@@ -34,6 +34,15 @@ const FUTURE_MS: u64 = 3_600_000;
 /// Entries that arrived out of order and wait to be merged, by slot.
 type Late = BTreeMap<u16, Vec<Entry>>;
 
+/// Why retention removes records.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Removal {
+    /// They are too old by the wall clock. That clock may be wrong, so they can be stored again.
+    Expiry,
+    /// The store is full. They and their predecessors are dropped if they arrive again.
+    Eviction,
+}
+
 /// The last record that retention removes. The slot decides between records of equal age, of which a batch has many.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Cutoff {
@@ -156,9 +165,9 @@ impl Index {
     }
 
     /// Applies retention to one slot, as [`Slot::trim`] describes.
-    pub(crate) fn trim(&mut self, slot: usize, cutoff: Cutoff, now_ms: u64) -> usize {
+    pub(crate) fn trim(&mut self, slot: usize, cutoff: Cutoff, now_ms: u64, removal: Removal) -> usize {
         let (Some(slot), future_ms) = (self.slots.get_mut(slot), now_ms.saturating_add(FUTURE_MS)) else { return 0 };
-        cutoff.age_in(slot.number()).map_or(0, |age| slot.trim(age, future_ms, &mut self.segments))
+        cutoff.age_in(slot.number()).map_or(0, |age| slot.trim(age, future_ms, removal, &mut self.segments))
     }
 
     /// The cutoff up to which the oldest records take `bytes`, or that of all records; `None` without records.

@@ -59,7 +59,10 @@ pub(crate) fn migrate(old: Database, options: Options, volume: Arc<dyn Volume>, 
     output.extend(waiting.flat_map(|(_, writes)| writes))?;
     output.extend(ledger.meta.into_iter().map(|(slot, value)| Write::meta(slot, value)))?;
     output.flush()?;
-    output.disk.begin(Run { generation: ledger.generation, clean: ledger.clean == Some(last_block) })
+    output
+        .disk
+        .begin(Run { generation: ledger.generation, clean: ledger.clean == Some(last_block) })
+        .map_err(Fault::in_new_store)
 }
 
 /// The ledger and the last block that was synced. The oldest stores have no seal.

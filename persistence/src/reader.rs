@@ -15,22 +15,32 @@ use std::{
 use crate::{
     ReadError, ScanPage, Status,
     error::Fault,
-    queue::{Queue, Request},
+    queue::{Queue, Reply, Request},
     reading::Reading,
     session::{IDLE, Session},
     signal::lock,
 };
+
+/// Replies to a request with an error, unless it has had its reply.
+type Failure = Box<dyn FnOnce(ReadError) + Send>;
 
 /// A reader thread. The supervisor replaces it when it may be blocked in a read.
 pub(crate) struct Reader {
     queue: Arc<Queue>,
     session: Mutex<Weak<Session>>,
     replaced: AtomicBool,
+    /// Set while a request is being served.
+    failure: Mutex<Option<Failure>>,
 }
 
 impl Reader {
     pub(crate) fn spawn(queue: Arc<Queue>) -> io::Result<Arc<Reader>> {
-        let reader = Arc::new(Reader { queue, session: Mutex::default(), replaced: AtomicBool::new(false) });
+        let reader = Arc::new(Reader {
+            queue,
+            session: Mutex::default(),
+            replaced: AtomicBool::new(false),
+            failure: Mutex::default(),
+        });
         let running = Arc::clone(&reader);
         thread::Builder::new().name("store-read".to_owned()).spawn(move || running.run())?;
         Ok(reader)
@@ -40,10 +50,38 @@ impl Reader {
         *lock(&self.session) = session;
     }
 
-    /// Lets the thread end after its present request, for which the writer no longer waits.
-    pub(crate) fn retire(&self) {
+    pub(crate) fn is_serving(&self) -> bool {
+        lock(&self.failure).is_some()
+    }
+
+    /// Fails the present request, for which the writer no longer waits, and lets the thread end after it.
+    pub(crate) fn retire(&self, fault: &Fault) {
         self.replaced.store(true, Relaxed);
         self.queue.end_request();
+        self.fail_request(fault);
+    }
+
+    fn fail_request(&self, fault: &Fault) {
+        let Some(failure) = lock(&self.failure).take() else { return };
+        let error = ReadError::Failed { reason: fault.to_string().into() };
+        if catch_unwind(AssertUnwindSafe(|| failure(error))).is_err() {
+            tracing::error!("the reply to a read of the store panicked");
+        }
+    }
+
+    /// Shares `reply` between the returned function and [`Reader::fail_request`]. Only the first of them calls it.
+    fn share<T: 'static>(&self, reply: Reply<T>) -> impl FnOnce(Result<T, ReadError>) {
+        let reply = Arc::new(Mutex::new(Some(reply)));
+        let once = move |result| {
+            let Some(reply) = lock(&reply).take() else { return };
+            reply(result);
+        };
+        let fail = once.clone();
+        *lock(&self.failure) = Some(Box::new(move |error| fail(Err(error))));
+        move |result| {
+            *lock(&self.failure) = None;
+            once(result);
+        }
     }
 
     fn run(&self) {
@@ -53,7 +91,8 @@ impl Reader {
                 Some((accepted, request)) => {
                     if catch_unwind(AssertUnwindSafe(|| self.serve(accepted, request))).is_err() {
                         tracing::error!("a read of the store panicked");
-                        self.queue.end_request();
+                        self.end_request();
+                        self.fail_request(&Fault::Panicked("store-read"));
                     }
                 }
                 None if is_stopping => return,
@@ -69,12 +108,15 @@ impl Reader {
         let scanned = |page: &ScanPage| count_damaged(page.damaged);
         match request {
             Request::Read(query, reply) => {
+                let reply = self.share(reply);
                 reply(self.answer(accepted, |it| it.read(&query)).inspect(|page| count_damaged(page.damaged)));
             }
             Request::ScanSlot(slot, after, max_bytes, reply) => {
+                let reply = self.share(reply);
                 reply(self.answer(accepted, |it| it.scan_slot(slot, after, max_bytes)).inspect(scanned));
             }
             Request::Scan(wanted, after, max_bytes, reply) => {
+                let reply = self.share(reply);
                 reply(self.answer(accepted, |it| it.scan(&wanted, after, max_bytes)).inspect(scanned));
             }
         }
@@ -102,9 +144,14 @@ impl Reader {
             (None, Status::Degraded(reason)) => Err(reason),
             (None, Status::Ok) => Err(Fault::Abandoned.to_string().into()),
         };
-        if !self.replaced.load(Relaxed) {
-            queue.end_request();
-        }
+        self.end_request();
         answer.map_err(|reason| ReadError::Failed { reason })
+    }
+
+    /// After a replacement, the request that the queue tracks belongs to the next reader.
+    fn end_request(&self) {
+        if !self.replaced.load(Relaxed) {
+            self.queue.end_request();
+        }
     }
 }

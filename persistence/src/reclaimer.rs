@@ -6,8 +6,10 @@ use std::time::Duration;
 
 use crate::{
     budget::Occasion,
-    clock, compaction,
+    clock::{self, ExpiryClock},
+    compaction,
     error::Fault,
+    index::Removal,
     queue::Stop,
     session::{IDLE, Session},
     volume::{CATALOG_FREE_BYTES, WRITE_FREE_BYTES},
@@ -22,6 +24,7 @@ pub(crate) fn run(session: &Session) -> Result<(), Fault> {
     let interval = disk.budget().sweep_interval();
     let mut next_sweep = clock::now() + interval;
     let mut sweep = None;
+    let mut expiry_clock = ExpiryClock::new(session.now_ms(), clock::now());
     loop {
         let seen = queue.signals.reclaimer.count();
         let (free, stop) = (session.check_free_space()?, queue.stopping());
@@ -32,7 +35,7 @@ pub(crate) fn run(session: &Session) -> Result<(), Fault> {
         }
         if clock::now() >= next_sweep {
             next_sweep = clock::now() + interval;
-            let now_ms = session.now_ms();
+            let now_ms = expiry_clock.advance(session.now_ms(), clock::now());
             disk.check_files()?;
             disk.expire(now_ms)?;
             sweep = Some(Occasion::Sweep { before: disk.index()?.segments().next_id(), now_ms });
@@ -94,7 +97,7 @@ fn evict(session: &Session, shortfall: u64) -> Result<bool, Fault> {
     // The oldest records stay while a younger one precedes them in their room, so the cutoff may have to move on.
     for steps in 1.. {
         let Some(cutoff) = disk.index()?.cutoff_for(step.saturating_mul(steps)) else { break };
-        if disk.trim(cutoff, session.now_ms())? > 0 {
+        if disk.trim(cutoff, session.now_ms(), Removal::Eviction)? > 0 {
             return Ok(true);
         }
     }

@@ -13,7 +13,7 @@ use std::{
     ops::ControlFlow,
     panic::{AssertUnwindSafe, catch_unwind},
     path::{Path, PathBuf},
-    sync::mpsc::{self, RecvTimeoutError},
+    sync::mpsc::{self, Receiver, RecvTimeoutError},
     thread,
     time::Duration,
 };
@@ -30,6 +30,8 @@ pub(crate) const DEFAULT_SEGMENT_BYTES: usize = 512 * 1024;
 /// A handle that was dropped keeps its lock until the threads of sled are done with it.
 const LOCK_RETRIES: u32 = 200;
 const LOCK_RETRY_PAUSE: Duration = Duration::from_millis(10);
+/// The timeout of an open is counted in waits of this length.
+const OPEN_TICK: Duration = Duration::from_millis(100);
 /// A disk that needs longer for one small sync explains a slow open.
 const RESPONSIVE: Duration = Duration::from_millis(500);
 
@@ -62,7 +64,7 @@ impl Database {
         thread::Builder::new().name("store-open".to_owned()).spawn(move || drop(sender.send(open(&path, options))))?;
         let mut was_responsive = false;
         loop {
-            match receiver.recv_timeout(options.timeout / 2) {
+            match receive(&receiver, options.timeout / 2) {
                 Ok(db) => return Ok(Database { dir: dir.to_path_buf(), db: Some(db?) }),
                 Err(RecvTimeoutError::Timeout) if !is_responsive(dir)? => was_responsive = false,
                 Err(RecvTimeoutError::Timeout) if !was_responsive => was_responsive = true,
@@ -159,6 +161,17 @@ fn open(dir: &Path, options: Options) -> Result<sled::Db, Fault> {
         }
     }
     Err(Fault::Busy)
+}
+
+/// Waits for `timeout` in short ticks. Time in which the process does not run counts as one tick at most.
+fn receive<T>(receiver: &Receiver<T>, timeout: Duration) -> Result<T, RecvTimeoutError> {
+    for _ in 1..timeout.as_millis() / OPEN_TICK.as_millis() {
+        match receiver.recv_timeout(OPEN_TICK) {
+            Err(RecvTimeoutError::Timeout) => {}
+            outcome => return outcome,
+        }
+    }
+    receiver.recv_timeout(OPEN_TICK)
 }
 
 fn is_responsive(dir: &Path) -> io::Result<bool> {

@@ -152,10 +152,11 @@ impl Supervisor {
         let Some(fault) = fault else { return };
         self.report(fault);
         self.queue.set_trouble(Trouble::Stalled, None);
-        if matches!(fault, Fault::Stalled(_))
+        // No watchdog covers a read that outlasts its session, whatever ended the session.
+        if (matches!(fault, Fault::Stalled(_)) || self.reader.is_serving())
             && let Ok(reader) = Reader::spawn(Arc::clone(&self.queue))
         {
-            std::mem::replace(&mut self.reader, reader).retire();
+            std::mem::replace(&mut self.reader, reader).retire(fault);
         }
     }
 

@@ -5,6 +5,7 @@
 //! - Retention removes a prefix of each room, so what remains is a contiguous newest part.
 
 use super::{
+    Removal,
     entries::{Age, Entries, Entry, Place},
     rooms::Rooms,
     segments::Segments,
@@ -60,7 +61,7 @@ impl Slot {
         Some((Header { slot: self.number, room: &[], n, time_ms, len }, place))
     }
 
-    /// Whether retention has already removed the records that follow this one.
+    /// Whether eviction has already removed the records that follow this one.
     pub(super) fn is_below_floor(&self, header: &Header<'_>) -> bool {
         !header.room.is_empty() && header.n <= self.state.floor_n && header.time_ms < self.state.floor_ms
     }
@@ -110,7 +111,7 @@ impl Slot {
 
     /// Removes the records up to `cutoff` and returns their count. A record stays while a younger one precedes it in its
     /// room. A record dated after `future_ms` came from a wrong clock: it holds nothing back and goes with its successor.
-    pub(super) fn trim(&mut self, cutoff: Age, future_ms: u64, segments: &mut Segments) -> usize {
+    pub(super) fn trim(&mut self, cutoff: Age, future_ms: u64, removal: Removal, segments: &mut Segments) -> usize {
         let Some(last_chunk) = self.entries.chunk_ages().rposition(|oldest| oldest <= cutoff) else { return 0 };
         let (mut through, mut blocked) = (vec![None; self.rooms.bound()], vec![false; self.rooms.bound()]);
         for entry in self.entries.leading(last_chunk + 1) {
@@ -125,8 +126,10 @@ impl Slot {
         let state = &mut self.state;
         for entry in &removed {
             state.trimmed = state.trimmed.max(entry.n);
-            state.floor_n = state.floor_n.max(entry.n);
-            state.floor_ms = state.floor_ms.max(entry.time_ms.min(cutoff.0).saturating_add(CLOCK_SKEW_MS));
+            if removal == Removal::Eviction {
+                state.floor_n = state.floor_n.max(entry.n);
+                state.floor_ms = state.floor_ms.max(entry.time_ms.min(cutoff.0).saturating_add(CLOCK_SKEW_MS));
+            }
         }
         self.release(&removed, segments);
         removed.len()

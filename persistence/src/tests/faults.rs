@@ -284,3 +284,37 @@ fn close_waits_longer_than_ten_seconds_while_the_disk_makes_progress() {
     drop(stuck);
     assert_eq!(closing.join().unwrap(), Ok(()));
 }
+
+#[test]
+fn a_read_that_blocks_or_panics_gets_a_failure_as_its_reply() {
+    let rig = Rig::with(|it| it.tick = Duration::from_millis(100));
+    let store = rig.open().store;
+    store.append(vec![record(1)]).unwrap();
+    until(|| store.queued_bytes() == 0);
+    let (reply, page) = mpsc::channel();
+    store.scan(|_| panic!("a faulty filter"), Cursor::default(), 999, move |page| reply.send(page).unwrap()).unwrap();
+    assert!(matches!(page.recv_timeout(PATIENCE), Ok(Err(ReadError::Failed { .. }))));
+
+    let _stuck = rig.block("read");
+    assert!(matches!(read(&store, query()), Err(ReadError::Failed { .. })));
+    until(|| store.status() == Status::Ok);
+    assert_eq!(offsets(&store), [1]);
+}
+
+#[test]
+fn a_catalog_that_cannot_be_examined_is_not_taken_to_be_missing() {
+    let rig = Rig::new();
+    let store = rig.open().store;
+    store.append(vec![record(1)]).unwrap();
+    store.close().unwrap();
+    let (_, catalog) = crate::fsutil::numbered(&rig.dir.path().join("history"), "catalog-").unwrap().pop().unwrap();
+    let (ready, aside) = (catalog.join("ready"), catalog.join("aside"));
+    fs::rename(&ready, &aside).unwrap();
+    // Unlike a missing permission, a link to itself also fails for root.
+    std::os::unix::fs::symlink(&ready, &ready).unwrap();
+    let Opened { store, quarantined, .. } = rig.open();
+    assert!(quarantined.is_none() && store.status() != Status::Ok);
+    fs::rename(aside, ready).unwrap();
+    until(|| store.status() == Status::Ok);
+    assert_eq!(offsets(&store), [1]);
+}

@@ -1,6 +1,14 @@
 //! Expiry, eviction and compaction: what goes first, what remains, and how large the files are.
 
 use super::*;
+use crate::{
+    budget::{Demand, Occasion},
+    checkpoint::Run,
+    compaction,
+    disk::Disk,
+    opening::Opener,
+    write::Write,
+};
 
 const MAX_BYTES: u64 = 16 * MIB;
 const DAY_MS: u64 = 86_400_000;
@@ -170,4 +178,54 @@ fn a_scan_reads_only_what_it_returns_and_an_open_reads_few_bodies() {
     let page = scan_slot(&store, 77, 1, 1);
     assert_eq!((page.records, page.next), (vec![large(77, 2, NOW + 2)], Some(Cursor::from(2))));
     assert_eq!(rig.faults.bytes_read.load(SeqCst), 10_004);
+}
+
+#[test]
+fn records_that_a_wrong_clock_expired_can_be_stored_again() {
+    let rig = Rig::new();
+    let store = rig.open().store;
+    write(&rig, &store, (1..=3).map(record));
+    store.close().unwrap();
+    let store = rig.open_on(NOW + DAY_MS).store;
+    assert!(offsets(&store).is_empty());
+    store.close().unwrap();
+    let store = rig.open().store;
+    write(&rig, &store, (1..=3).map(record));
+    assert_eq!(offsets(&store), [1, 2, 3]);
+}
+
+/// A disk without threads, with 40 segments that each hold one live record and a long log of dead ones.
+fn sparse_disk(rig: &Rig) -> Disk {
+    let location = Faulty(Directory::new(Config::new(rig.dir.path())), Arc::clone(&rig.faults));
+    let (disk, _) = Opener::new(Box::new(location), rig.settings.budget, Arc::default()).open(NOW).unwrap();
+    for n in 1..=40_u8 {
+        let dead = (0..100).map(|at| Record { slot: 2, room: vec![at + 1; 200].into(), ..record(at.into()) });
+        let writes: Vec<_> = dead.chain([record(n.into())]).map(Write::Record).collect();
+        disk.append(&writes, NOW + u64::from(n) * DAY_MS, |_| ()).unwrap();
+    }
+    disk.append(&[Write::Forget(2, Bytes::new())], NOW, |_| ()).unwrap();
+    disk
+}
+
+#[test]
+fn a_round_of_compaction_reads_a_bounded_amount_and_frees_its_space_in_one_step() {
+    let rig = Rig::new();
+    let disk = sparse_disk(&rig);
+    let used = || disk.space().unwrap().shortfall(Demand { bytes: MAX_BYTES, meta_bytes: 0 });
+    let victims = disk.budget().victims(disk.index().unwrap().segments(), Occasion::Pressure, u64::MAX);
+    compaction::compact(&disk, &victims).unwrap();
+    assert!(victims.len() > 2 && rig.faults.bytes_read.load(SeqCst) <= disk.budget().reserve() + 1000);
+
+    thread::scope(|scope| {
+        let mut stuck = rig.block("truncate");
+        scope.spawn(|| disk.checkpoint(Run::default(), || Ok(())).unwrap());
+        until(|| rig.is_blocked());
+        let before = used();
+        for _ in 0..4 {
+            stuck = rig.block("truncate");
+            until(|| rig.is_blocked());
+            assert_eq!(used(), before);
+        }
+        drop(stuck);
+    });
 }
