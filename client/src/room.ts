@@ -66,6 +66,7 @@ type Listener = (...args: any[]) => void;
 
 /** Refusals that pass. */
 const PASSING = new Set(["overloaded", "timeout", "rate_limited", "no_quorum", "storage_full", "draining", "backend_error"]);
+const NOTICES = new Set(["room:gap", "room:position", "room:joined", "room:left", "room:removed"]);
 const LOST: Refusal = { ok: false, code: "timeout", message: "no answer: it may have been heard or not", retry_ms: 0 };
 const ANSWER_MS = 10_000;
 const RETRY_MS = 250; //          before the first repeat; twice as long before each further one
@@ -189,7 +190,7 @@ export class Room {
     const event = String(name);
     const notice = this.#next;
     this.#next = event === "room:position" && args[0].room === this.name ? args : undefined;
-    if (!notice || event.startsWith("room:")) return;
+    if (!notice || NOTICES.has(event)) return;
     // Where sessions can come back, a string for the client itself stands behind the arguments of both.
     const [{ epoch, offset }, ...own] = notice;
     const position = epoch && { epoch, offset };

@@ -280,7 +280,11 @@ impl Handler for Builtin {
         let program = self.program.clone();
         Admission::Later(Later::new(fetch, move |socket, fetched| match fetched {
             Ok(()) => program.admit(&saved.restore(socket.gate())),
-            Err(why) => Admission::Refuse(why.into()),
+            Err(why) => {
+                // The token may be valid. A stock client gives up after a CONNECT_ERROR, but reconnects after a close.
+                socket.close();
+                Admission::Refuse(why.into())
+            }
         }))
     }
 

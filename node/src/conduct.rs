@@ -10,6 +10,8 @@ use std::{
     time::{Duration, Instant},
 };
 
+use bytes::Bytes;
+use bytestring::ByteString;
 use protocol::{
     engine::{Message, session::CloseReason},
     socketio::Packet,
@@ -28,6 +30,8 @@ const BURST_SECONDS: u64 = 2;
 const FLOOD_SECONDS: u64 = 30;
 /// Queued bytes above which the node stops accepting input from the client.
 const QUEUE_BYTES_MAX: usize = 256 * 1024;
+/// Queued input up to this size is copied. Only a few larger ones fit in the queue, so they keep few buffers alive.
+const COPY_BYTES_MAX: usize = QUEUE_BYTES_MAX / 4;
 /// How long queued input is still processed after the client has disconnected.
 const LINGER_MAX: Duration = Duration::from_secs(60);
 
@@ -94,6 +98,28 @@ impl Input {
     /// The memory it occupies in the queue.
     fn weight(&self) -> usize {
         self.bytes() + size_of::<Input>()
+    }
+
+    /// Copies small input. It is a slice of the POST or read buffer that it came in, and would keep all of that in memory.
+    fn detach(&mut self) {
+        if self.bytes() > COPY_BYTES_MAX {
+            return;
+        }
+        let copy_text = |text: &mut ByteString| *text = ByteString::from(&**text);
+        let copy_bytes = |bytes: &mut Bytes| *bytes = Bytes::copy_from_slice(bytes);
+        match self {
+            Input::Packet(Packet::Event { nsp, args, .. } | Packet::Ack { nsp, args, .. }) => {
+                copy_text(nsp);
+                copy_text(&mut args.json);
+                args.attachments.iter_mut().for_each(copy_bytes);
+            }
+            Input::Packet(Packet::Connect { nsp, auth: json } | Packet::ConnectError { nsp, data: json }) => {
+                copy_text(nsp);
+                json.iter_mut().for_each(copy_text);
+            }
+            Input::Packet(Packet::Disconnect { nsp: text }) | Input::Raw(Message::Text(text)) => copy_text(text),
+            Input::Raw(Message::Binary(bytes)) => copy_bytes(bytes),
+        }
     }
 }
 
@@ -176,7 +202,8 @@ impl Conduct {
     }
 
     /// Appends input to the queue. If it is the first, it is due at `resume_at`.
-    pub(crate) fn enqueue(&mut self, limits: &Limits, input: Input, resume_at: Instant) -> Result<(), Flood> {
+    pub(crate) fn enqueue(&mut self, limits: &Limits, mut input: Input, resume_at: Instant) -> Result<(), Flood> {
+        input.detach();
         let backlog = self.0.get_or_insert_default().backlog.get_or_insert_with(|| {
             Box::new(Backlog { queue: VecDeque::new(), weight: 0, received: 0, resume_at, post: None, closed: None })
         });
@@ -348,6 +375,13 @@ mod tests {
         assert_eq!(conduct.enqueue(&limits, input(1), now), Err(Flood));
         assert_eq!(conduct.clear_backlog(), 1);
         assert_eq!(conduct.enqueue(&limits, input(1), now), Ok(()));
+    }
+
+    #[test]
+    fn small_queued_input_does_not_keep_its_post_in_memory() {
+        let (mut conduct, post) = (Conduct::default(), Bytes::from(vec![0; 1_000]));
+        conduct.enqueue(&limits(10, 0, 0), Input::Raw(Message::Binary(post.slice(..10))), clock::now()).unwrap();
+        assert!(post.is_unique());
     }
 
     #[test]

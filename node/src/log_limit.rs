@@ -2,7 +2,7 @@
 
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use crate::clock;
+use crate::{clock, terminal::needs_escape};
 
 /// Lets one log line through per second, and counts the others.
 #[derive(Debug)]
@@ -46,7 +46,7 @@ pub(crate) use warn_limited;
 pub(crate) fn excerpt(text: &(impl ToString + ?Sized)) -> String {
     let mut shown = String::new();
     for c in text.to_string().chars().take(300) {
-        if c.is_control() {
+        if needs_escape(c) {
             shown.extend(c.escape_default());
         } else {
             shown.push(c);

@@ -2,12 +2,16 @@
 
 use std::fmt::{Display, Write as _};
 
+/// Whether `c` is a control character, a line or paragraph separator, or a bidirectional override or isolate.
+pub(crate) fn needs_escape(c: char) -> bool {
+    c.is_control() || matches!(c, '\u{2028}'..='\u{202e}' | '\u{2066}'..='\u{2069}')
+}
+
 /// Replaces control characters with `\uXXXX`.
 pub(crate) fn printable(text: impl Display) -> String {
     let mut escaped = String::new();
     for c in text.to_string().chars() {
-        // Besides control characters: the line and paragraph separators, and bidirectional overrides and isolates.
-        if c.is_control() || matches!(c, '\u{2028}'..='\u{202e}' | '\u{2066}'..='\u{2069}') {
+        if needs_escape(c) {
             // Writing to a string cannot fail.
             let _ = write!(escaped, "\\u{:04x}", u32::from(c));
         } else {

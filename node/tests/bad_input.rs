@@ -49,7 +49,6 @@ use support::{node, rejected, row, wire};
 
 /// Rows that run at once: the slow ones wait for deadlines, and a node serves many strangers at a time anyway.
 const WORKERS: usize = 4;
-/// Issue 3, *Must show*.
 const ROWS_MIN: usize = 200;
 /// So many say what is wrong; where each takes its time, the rest is not waited for.
 const FAILURES_MAX: usize = 20;

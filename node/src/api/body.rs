@@ -12,7 +12,10 @@ use tokio::{
 };
 
 use super::refusal::Refusal;
-use crate::handler::{Code, Refused};
+use crate::{
+    handler::{Code, Refused},
+    log_limit::warn_limited,
+};
 
 /// A body of this size is always allowed, because a batch holds many calls. A larger one needs a permit.
 const SMALL_BYTES: usize = 8 * 1024 * 1024;
@@ -51,6 +54,7 @@ impl Bodies {
             if expected > limit {
                 let message =
                     format!("the body has more than {limit} bytes (twice socketio.max_payload, at least 8 MiB)");
+                warn_limited!("refusing an API request: {message}");
                 return Err(Refusal::too_large(message));
             }
             if expected > SMALL_BYTES && permit.is_none() {
@@ -60,7 +64,11 @@ impl Bodies {
             let earned = Duration::from_secs((bytes.len() / BYTES_PER_SECOND_MIN) as u64);
             let deadline = (start + earned).min(Instant::now()) + IDLE_TIMEOUT;
             let next = timeout_at(deadline, body.frame()).await;
-            let Some(frame) = next.map_err(|_| Refusal::bad_request("the body did not come in time"))? else {
+            let Ok(next) = next else {
+                warn_limited!(received = bytes.len(), "refusing an API request: its body stalled or is too slow");
+                return Err(Refusal::bad_request("the body did not come in time"));
+            };
+            let Some(frame) = next else {
                 return Ok((bytes.into(), permit));
             };
             let frame = frame.map_err(|error| Refusal::bad_request(format!("the body cannot be read: {error}")))?;
@@ -72,6 +80,7 @@ impl Bodies {
         let permit = timeout(PERMIT_TIMEOUT, self.large.clone().acquire_owned()).await;
         permit.ok().and_then(Result::ok).ok_or_else(|| {
             let message = format!("{LARGE_BODIES} requests with bodies above 8 MiB are in progress");
+            warn_limited!("refusing an API request: {message}");
             Refused { retry_ms: Some(1_000), ..Refused::new(Code::Overloaded, message) }.into()
         })
     }

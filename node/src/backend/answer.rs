@@ -15,6 +15,7 @@ use crate::{
     clock,
     envelope::{self, Name},
     handler::{Ack, Admission, Code, Decision, Greeting, Handled, Identity, Refused, Socket},
+    key_file::BOM,
 };
 
 /// A reply. An empty one leaves a decision to the configuration, and marks an event as handled.
@@ -63,7 +64,7 @@ impl Answer {
     ///
     /// Frameworks send no content as an empty body, `null` (FastAPI), `[]` (PHP) or the reason phrase (Express's `sendStatus`).
     pub(super) fn parse(status: StatusCode, body: &[u8]) -> Result<Answer, serde_json::Error> {
-        let body = body.strip_prefix("\u{feff}".as_bytes()).unwrap_or(body).trim_ascii();
+        let body = body.strip_prefix(BOM).unwrap_or(body).trim_ascii();
         let is_reason = status.canonical_reason().is_some_and(|reason| reason.as_bytes() == body);
         if is_reason || matches!(body, b"" | b"null" | b"[]") {
             Ok(Answer::default())

@@ -80,7 +80,7 @@ impl Inbound<'_> {
         }
         let rooms: Vec<&str> = rooms.iter().map(|room| &**room).collect();
         self.settle_open().await;
-        for (sockets, _) in recipients.parts() {
+        for (sockets, _) in recipients.parts(0) {
             sockets.ready(&bridge.context).await;
             let done = if let Command::Disconnect { close } = command {
                 sockets.disconnect_sockets(*close, COMMAND_TIMEOUT)

@@ -121,7 +121,7 @@ impl<'b> Inbound<'b> {
         };
         let event = Event::new(Cow::Borrowed(&name), &broadcast.args);
         let args = event.args();
-        for (speech, rooms) in recipients.parts() {
+        for (speech, rooms) in recipients.parts(args.weight()) {
             let copies = rooms.len().max(1);
             let bytes = copies * args.weight();
             while !self.open.is_empty()

@@ -38,10 +38,13 @@ impl Recipients {
         self.to(&self.rooms)
     }
 
-    /// The recipients in as few broadcasts as the limit on rooms allows, each with its rooms.
-    pub(super) fn parts(&self) -> impl Iterator<Item = (Speech, &[ByteString])> {
+    /// The recipients in as few broadcasts as the limits allow for `bytes` of arguments, each with its rooms.
+    pub(super) fn parts(&self, bytes: usize) -> impl Iterator<Item = (Speech, &[ByteString])> {
         let whole_namespace = self.rooms.is_empty().then_some(&self.rooms[..]);
-        whole_namespace.into_iter().chain(self.rooms.chunks(Audience::ROOMS_MAX)).map(|rooms| (self.to(rooms), rooms))
+        whole_namespace
+            .into_iter()
+            .chain(self.rooms.chunks(Audience::rooms_max(bytes)))
+            .map(|rooms| (self.to(rooms), rooms))
     }
 
     fn to(&self, rooms: &[ByteString]) -> Speech {

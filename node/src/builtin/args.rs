@@ -31,7 +31,6 @@ const ROOM: Field = Field::guarded(
         "target",
         "recipient",
         "recipients",
-        "user",
         "touser",
         "socket",
     ],
@@ -51,7 +50,7 @@ impl JoinArgs {
         const FIELDS: [Field; 5] = [
             ROOM,
             Field::guarded("history", &["last", "limit", "since", "epoch"]),
-            Field::guarded("replay", &[]),
+            Field::choice("replay", |value| matches!(value, r#""ack""# | r#""events""#)),
             Field::flag("presence", &[]),
             Field::flag("positions", &[]),
         ];

@@ -36,6 +36,11 @@ impl Field {
         Field { name, synonyms, fits: |value| value == "true" }
     }
 
+    /// A field with a few possible values. A similar name is refused only with a JSON value that `fits`.
+    pub(super) const fn choice(name: &'static str, fits: fn(&str) -> bool) -> Field {
+        Field { name, synonyms: &[], fits }
+    }
+
     /// A field whose name is too short or too common to recognize a misspelling.
     pub(super) const fn plain(name: &'static str) -> Field {
         Field { name, synonyms: &[], fits: |_| false }

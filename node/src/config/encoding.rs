@@ -2,6 +2,8 @@
 //!
 //! Invariant: decoding keeps every line on its line number, so that positions in messages match the editor's.
 
+use crate::key_file::BOM;
+
 /// Decodes UTF-8, or UTF-16 with a byte order mark, which Windows PowerShell writes for `>`.
 ///
 /// # Errors
@@ -13,7 +15,7 @@ pub(super) fn decode(bytes: &[u8]) -> Result<String, String> {
         [0, ..] | [_, 0, ..] => {
             return Err("it is binary, or UTF-16 without a byte order mark; save it as UTF-8".into());
         }
-        _ => utf8(bytes.strip_prefix(b"\xef\xbb\xbf").unwrap_or(bytes))?,
+        _ => utf8(bytes.strip_prefix(BOM).unwrap_or(bytes))?,
     };
     // TOML allows LF and CRLF, but not a CR alone.
     Ok(text.replace("\r\n", "\n").replace('\r', "\n"))

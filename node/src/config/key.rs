@@ -220,7 +220,7 @@ keys! {
         auth.jwt.user_claim: "The claim that holds the user's name.";
         auth.jwt.max_lifetime: "A token may be good for at most so long. What is revoked is remembered for as long.";
 
-        backend.url: "Where the application behind the gateway is asked, by POST: \"https://app.example.com/hooks\". It must answer 200 or 204.";
+        backend.url: "Where the application behind the gateway is asked, by POST: \"https://app.example.com/hooks\". It must reply with a 2xx status.";
         backend.secret_file: "File with the secret that calls are signed with, at least 32 bytes. A file beside it that ends in `.previous` holds one that\nthey are signed with too, while it is being changed.";
         backend.ca_file: "PEM file with the authorities whose certificates the application may show. Default: the system's, or the built-in Mozilla list if it has none.";
         backend.hooks: "What it is asked about: \"connect\", \"join\", \"publish\", \"event\" (all that are not built in), \"refresh\". Where it does not answer,\nnobody may.";

@@ -19,13 +19,21 @@ use crate::{
     connection,
     handler::{Ack, Admission, Code, Departure, Event, Handled, Handler, Handshake, Refused, Socket},
     key::ConnKey,
+    log_limit::{excerpt, warn_limited},
     room::RoomId,
 };
 
 impl Gateway {
     /// Asks the program whether a namespace exists; `None` if there is no connection any more.
     pub(super) fn exists(&mut self, key: ConnKey, namespace: &str, now: Instant) -> Option<bool> {
-        self.consult(key, now, |handler| handler.accepts(namespace))
+        let exists = self.consult(key, now, |handler| handler.accepts(namespace))?;
+        if !exists {
+            warn_limited!(
+                namespace = %excerpt(namespace),
+                "refusing a client: no [[namespace]] matches its namespace, or the handler does not accept it"
+            );
+        }
+        Some(exists)
     }
 
     /// Asks the program who a client is; `None` if there is no connection any more.

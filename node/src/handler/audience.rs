@@ -12,6 +12,8 @@ use crate::names::Names;
 
 /// Names that one audience may exclude. The mesh carries 255, including the sender and a digest (`gateway::overlap`).
 const EXCEPT_MAX: usize = 250;
+/// Bytes of all copies of one publish to several rooms. Each room gets its own copy, all at once.
+const COPIES_BYTES_MAX: usize = 64 * 1024 * 1024;
 
 /// The recipients of a broadcast or of a bulk operation.
 #[derive(Clone, Debug)]
@@ -23,7 +25,12 @@ pub(crate) struct Audience {
 
 impl Audience {
     /// Rooms that one audience may name.
-    pub(crate) const ROOMS_MAX: usize = 2_048;
+    const ROOMS_MAX: usize = 2_048;
+
+    /// Rooms that one publish with `bytes` of arguments may name; at least one.
+    pub(crate) fn rooms_max(bytes: usize) -> usize {
+        (COPIES_BYTES_MAX / bytes.max(1)).clamp(1, Audience::ROOMS_MAX)
+    }
 
     /// Everybody in a namespace.
     pub(crate) fn new(namespace: ByteString) -> Audience {
@@ -66,4 +73,14 @@ impl Audience {
 /// A name that came as bytes.
 pub(crate) fn text(bytes: &[u8]) -> Option<ByteString> {
     std::str::from_utf8(bytes).ok().map(ByteString::from)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_larger_message_may_go_to_fewer_rooms() {
+        assert_eq!([0, 32 << 10, 1 << 20, 100 << 20].map(Audience::rooms_max), [2_048, 2_048, 64, 1]);
+    }
 }

@@ -107,7 +107,7 @@ impl<'s, 'g> Broadcast<'s, 'g> {
     /// As `publish`, with arguments that a client's packet held: those have been checked.
     pub(crate) fn publish_read(mut self, event: &str, args: &Args) -> Result<Asked<'s, Published>, SayError> {
         self.check(event)?;
-        let parts = self.publish_parts(event, args);
+        let parts = self.publish_parts(event, args)?;
         let question = match parts.as_slice() {
             [part] => *part,
             parts => self.socket.gateway.union(&self.socket.who, parts),
@@ -127,7 +127,7 @@ impl<'s, 'g> Broadcast<'s, 'g> {
     ) -> Result<(), SayError> {
         self.check_args(args)?;
         self.check(event)?;
-        let parts = self.publish_parts(event, args);
+        let parts = self.publish_parts(event, args)?;
         let missing = Refused::new(Code::Internal, "nothing is known about the effect");
         let told = Rc::new(RefCell::new((vec![Err(missing); parts.len()], Some(then))));
         for (at, part) in parts.into_iter().enumerate() {
@@ -313,14 +313,17 @@ impl<'s, 'g> Broadcast<'s, 'g> {
     }
 
     /// Publishes to each of the rooms, or to everybody; the questions, in the order of the rooms.
-    fn publish_parts(&mut self, event: &str, args: &Args) -> SmallVec<[u64; 1]> {
+    fn publish_parts(&mut self, event: &str, args: &Args) -> Result<SmallVec<[u64; 1]>, SayError> {
+        if self.audience.rooms.len() > Audience::rooms_max(args.weight()) {
+            return Err(SayError::TooManyRooms);
+        }
         let event = envelope::EventName::new(event, self.numeric_event);
         let payload = envelope::payload(&self.audience.namespace, event, None, args);
-        match std::mem::take(&mut self.audience.rooms).as_slice() {
+        Ok(match std::mem::take(&mut self.audience.rooms).as_slice() {
             [] => smallvec![self.publish_to(EVERYONE, &[], payload)],
             [room] => smallvec![self.publish_to(room, &[], payload)],
             rooms => self.publish_to_many(rooms, &payload),
-        }
+        })
     }
 
     /// Each room leaves out those before it; a socket is reached by itself if it is in none of them.

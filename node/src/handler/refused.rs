@@ -227,8 +227,9 @@ pub enum SayError {
     /// History and presence are those of one room.
     #[error("one room has to be named")]
     OneRoom,
-    /// One broadcast names at most 2,048 rooms, and excludes at most 250.
-    #[error("too many rooms in one broadcast: at most 2048, and 250 exceptions")]
+    /// One broadcast names at most 2,048 rooms, and excludes at most 250. For a publish to several rooms, their number
+    /// times the size of the arguments is at most 64 MiB.
+    #[error("too many rooms in one broadcast: at most 2048, 250 exceptions, and 64 MiB for rooms times message size")]
     TooManyRooms,
     /// The room of a socket's own id is that socket's alone.
     #[error("nobody can join the room of a socket's id")]

@@ -16,6 +16,8 @@ use rustls::{
 };
 use rustls_pki_types::{CertificateDer, ServerName, UnixTime, pem::PemObject};
 
+use crate::key_file;
+
 /// The TLS configuration for outgoing connections.
 ///
 /// # Errors
@@ -61,10 +63,9 @@ impl CaFile {
     fn read(file: &Path) -> Result<CaFile, String> {
         let unreadable =
             |error: &dyn std::error::Error| format!("cannot read certificates from {}: {error}", file.display());
-        let pem = std::fs::read(file).map_err(|error| unreadable(&error))?;
-        let pem = pem.strip_prefix("\u{feff}".as_bytes()).unwrap_or(&pem);
+        let pem = key_file::read_pem(file)?;
         let certificates: Vec<_> =
-            CertificateDer::pem_slice_iter(pem).collect::<Result<_, _>>().map_err(|error| unreadable(&error))?;
+            CertificateDer::pem_slice_iter(&pem).collect::<Result<_, _>>().map_err(|error| unreadable(&error))?;
         let mut roots = RootCertStore::empty();
         roots.add_parsable_certificates(certificates.iter().cloned());
         let standard = WebPkiServerVerifier::builder_with_provider(Arc::new(roots), Arc::new(ring::default_provider()));

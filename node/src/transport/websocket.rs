@@ -234,19 +234,17 @@ impl Parser {
         }
     }
 
-    /// Gives the rest of a message its time: so much from the start, and what its bytes earn.
+    /// Extends the deadline of an incomplete message by what `bytes` earn, to at most `patience` from now.
     fn expect_more(&mut self, bytes: usize, patience: Duration) {
         #[expect(clippy::cast_precision_loss, reason = "a read has some kilobytes")]
         let earned = Duration::from_secs_f64(bytes as f64 / RATE_MIN);
+        let latest = Instant::from_std(clock::now()) + patience;
         match &mut self.deadline {
             Some(deadline) => {
-                let later = deadline.deadline() + earned;
+                let later = (deadline.deadline() + earned).min(latest);
                 deadline.as_mut().reset(later);
             }
-            None => {
-                let start = Instant::from_std(clock::now());
-                self.deadline = Some(Box::pin(sleep_until(start + patience + earned)));
-            }
+            None => self.deadline = Some(Box::pin(sleep_until(latest))),
         }
     }
 

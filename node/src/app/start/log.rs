@@ -15,6 +15,7 @@ use tracing_subscriber::{
 use crate::{
     config::{Log, LogFormat},
     reload::SetFilter,
+    terminal::needs_escape,
 };
 
 /// Writes logs to standard error, for people on a terminal and for machines if asked.
@@ -61,8 +62,7 @@ struct Escaping<'writer>(Writer<'writer>);
 impl fmt::Write for Escaping<'_> {
     fn write_str(&mut self, text: &str) -> fmt::Result {
         text.chars().try_for_each(|character| {
-            // Line and paragraph separators, and the marks that reverse the direction of text, can disguise a line too.
-            if character.is_control() || matches!(character, '\u{2028}'..='\u{202e}' | '\u{2066}'..='\u{2069}') {
+            if needs_escape(character) {
                 write!(self.0, "{}", character.escape_default())
             } else {
                 self.0.write_char(character)

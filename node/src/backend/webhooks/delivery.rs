@@ -3,6 +3,7 @@
 //! A failed batch is retried in order for as long as the backend seems to be down. If the backend accepts an empty batch but not
 //! this one, the batch is halved until the responsible event is alone. That event is dropped if the status is final (400, 413, 415,
 //! 422). Otherwise it is *deferred*: retried from time to time, out of order, while later events go ahead.
+//! If the backend rejects the empty batch with a final status too, the search still runs, but the event is only deferred.
 
 use std::{collections::VecDeque, sync::atomic::Ordering, time::Duration};
 
@@ -25,6 +26,8 @@ const BATCH_EVENTS_MAX: usize = 100;
 const BATCH_BYTES_MAX: usize = 64 * 1024;
 /// Failed attempts after which a batch is searched for a bad event, if the status was not final.
 const ATTEMPTS_BEFORE_SEARCH: u32 = 3;
+/// Empty batches rejected with a final status after which the search starts anyway. A shorter fault leaves events in order.
+const REJECTED_PROBES_BEFORE_SEARCH: u32 = 5;
 /// Bytes of deferred events; beyond that the oldest is dropped. This is half of the queue's budget.
 const DEFERRED_BYTES_MAX: usize = 8 * 1024 * 1024;
 /// The pause after a failure doubles from the first value up to the second.
@@ -37,6 +40,9 @@ enum Rejection {
     Http(HttpError),
     #[error("HTTP status {0}")]
     Status(StatusCode),
+    /// A final status that an empty batch gets too, so the events may not be the cause.
+    #[error("HTTP status {0}, and an empty batch is rejected too")]
+    Inconclusive(StatusCode),
 }
 
 impl Rejection {
@@ -127,6 +133,7 @@ impl<'w> Delivery<'w> {
     /// Sends a batch until it is accepted, or until its content has turned out to be the cause of the failures.
     async fn insist(&self, batch: &[Event], suspected: bool) -> Result<(), Rejection> {
         let (mut pause, mut attempts, mut backend_works) = (RETRY.0, 0_u32, false);
+        let mut rejected_probes = 0;
         loop {
             let Err(why) = self.send(batch).await else { return Ok(()) };
             attempts = attempts.saturating_add(1);
@@ -135,7 +142,17 @@ impl<'w> Delivery<'w> {
             }
             let suspicious = !why.is_outage() && (suspected || why.is_final() || attempts >= ATTEMPTS_BEFORE_SEARCH);
             // The backend may have recovered just now, so the batch gets another attempt after a successful probe.
-            backend_works = suspicious && self.send(&[]).await.is_ok();
+            let probe = if suspicious { Some(self.send(&[]).await) } else { None };
+            backend_works = matches!(probe, Some(Ok(())));
+            if let (Rejection::Status(status), Some(Err(probe))) = (&why, &probe)
+                && why.is_final()
+                && probe.is_final()
+            {
+                rejected_probes += 1;
+                if suspected || rejected_probes >= REJECTED_PROBES_BEFORE_SEARCH {
+                    return Err(Rejection::Inconclusive(*status));
+                }
+            }
             if !backend_works {
                 let why = excerpt(&why);
                 warn_limited!(events = batch.len(), %why, retry_in = ?pause, "backend.webhooks.url did not accept a batch");
