@@ -38,7 +38,7 @@ allow_publish = "member"
 [[namespace]]
 name = "/recovering"
 allow_join = "anonymous"
-recovery = true
+recovery = "always"
 `);
     world.cluster = await startCluster(size, ["--shards", "2", "--config", file]);
     [world.node] = world.cluster.nodes;

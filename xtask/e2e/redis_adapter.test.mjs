@@ -32,7 +32,7 @@ describe("two nodes beside a Socket.IO server with the Redis adapter", () => {
     writeFileSync(path(folder, "password"), PASSWORD, { mode: 0o600 });
     writeFileSync(path(folder, "starling.toml"), `
 auth.anonymous = true
-socketio.max_payload = "2MiB"
+socketio.max_payload = "256KiB"
 limits = {per_ip_rate = 0, messages_per_second = 0}
 [bridge.redis]
 url = "redis://127.0.0.1:${proxy.address().port}"
@@ -147,10 +147,10 @@ allow_publish = "anonymous"
   test("a message of max_payload passes, and a larger one is logged with the setting", async () => {
     const room = freshRoom();
     const [{ heard }] = await members(room);
-    emitter.to(room).emit("news", "x".repeat(2_200_000));
-    emitter.to(room).emit("news", "x".repeat(2_090_000));
+    emitter.to(room).emit("news", "x".repeat(300_000));
+    emitter.to(room).emit("news", "x".repeat(262_100));
     await gets(heard, 1);
-    assert.equal(heard[0].length, 2_090_000);
+    assert.equal(heard[0].length, 262_100);
     await logs(/WARN.*socketio\.max_payload/);
   });
 

@@ -73,7 +73,8 @@ impl<T: AsyncRead + AsyncWrite + Unpin> Stream for T {}
 pub(crate) struct Link {
     stream: Box<dyn Stream>,
     replies: Replies,
-    heard: Instant,
+    /// When the oldest ping was sent after which Redis has shown no sign of life.
+    pinged: Option<Instant>,
 }
 
 impl Link {
@@ -84,7 +85,7 @@ impl Link {
     pub(crate) async fn open(settings: &Redis, url: &RedisUrl, name: &str, limit: usize) -> Result<Link, LinkError> {
         let opened = timeout(SILENCE_MAX, async {
             let stream = connect(url, settings.ca_file.as_deref()).await?;
-            let mut link = Link { stream, replies: Replies::new(limit), heard: clock::now() };
+            let mut link = Link { stream, replies: Replies::new(limit), pinged: None };
             link.sign_in(settings, url, name).await?;
             Ok(link)
         });
@@ -147,7 +148,7 @@ impl Link {
         if self.stream.read_buf(buffer).await? == 0 {
             return Err(LinkError::Closed);
         }
-        self.heard = clock::now();
+        self.pinged = None;
         Ok(())
     }
 
@@ -157,7 +158,7 @@ impl Link {
             timeout(SILENCE_MAX, self.stream.write_all(chunk)).await.map_err(|_| LinkError::Silent)??;
             if chunk.len() == WRITE_BYTES {
                 // Redis cannot reply in the middle of a large command, but it is evidently reading.
-                self.heard = clock::now();
+                self.pinged = None;
             }
         }
         Ok(timeout(SILENCE_MAX, self.stream.flush()).await.map_err(|_| LinkError::Silent)??)
@@ -165,7 +166,9 @@ impl Link {
 
     /// Asks for a sign of life, or gives up a connection that gave none.
     pub(crate) async fn ping(&mut self) -> Result<(), LinkError> {
-        if clock::now().saturating_duration_since(self.heard) > SILENCE_MAX {
+        // Time in which this node was too busy to ping does not count. The first ping follows up to a second of silence.
+        let pinged = *self.pinged.get_or_insert_with(clock::now);
+        if clock::now().saturating_duration_since(pinged) + Duration::from_secs(1) > SILENCE_MAX {
             // Perhaps it is we who did not listen.
             timeout(SIGN_MAX, self.fill()).await.map_err(|_| LinkError::Silent)??;
         }

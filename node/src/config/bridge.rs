@@ -110,25 +110,27 @@ const ESCAPED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'.').remove(b'
 
 impl RedisUrl {
     /// Refuses every part that would be ignored, except a database number: channels are shared by all databases.
+    ///
+    /// The error is the rule that the text breaks, as a clause of the message.
     fn parse(text: &str) -> Result<RedisUrl, String> {
-        let url = Url::parse(text).map_err(|error| error.to_string())?;
+        let url = Url::parse(text).map_err(|error| format!("its password in a file of its own ({error})"))?;
         let is_plain = |name: &str| name.chars().all(|c| c.is_ascii_alphanumeric() || "._-".contains(c));
         let has_host = url.host().is_some_and(|host| !matches!(host, Host::Domain(name) if !is_plain(name)));
         let faults = [
-            (!matches!(url.scheme(), "redis" | "rediss"), "the scheme must be redis or rediss"),
-            (url.password().is_some(), "use bridge.redis.password_file"),
-            (!has_host || text.contains(char::is_whitespace), "it must have exactly one host, and no spaces"),
-            (url.port() == Some(0), "invalid port number"),
-            (url.query().is_some() || url.fragment().is_some(), "options after ? or # are not supported"),
+            (!matches!(url.scheme(), "redis" | "rediss"), "with the scheme redis or rediss"),
+            (url.password().is_some(), "its password in a file of its own"),
+            (!has_host || text.contains(char::is_whitespace), "with exactly one host and no spaces"),
+            (url.port() == Some(0), "with a port above 0"),
+            (url.query().is_some() || url.fragment().is_some(), "without options after ? or #"),
             (
                 !url.path().bytes().skip(1).all(|byte| byte.is_ascii_digit()),
-                "only a database number may follow the port",
+                "with only a database number after the port",
             ),
         ];
         if let Some((_, why)) = faults.into_iter().find(|(is_fault, _)| *is_fault) {
             return Err(why.to_owned());
         }
-        let user = percent_decode_str(url.username()).decode_utf8().map_err(|_| "the user name is not UTF-8")?;
+        let user = percent_decode_str(url.username()).decode_utf8().map_err(|_| "with a user name in UTF-8")?;
         Ok(RedisUrl {
             tls: url.scheme() == "rediss",
             user: Some(user.into_owned()).filter(|user| !user.is_empty()),
@@ -148,9 +150,8 @@ impl fmt::Display for RedisUrl {
 
 impl Setting for RedisUrl {
     fn read(raw: &Raw) -> Result<Self, String> {
-        RedisUrl::parse(text(raw).unwrap_or_default().trim()).map_err(|why| {
-            format!("needs an address such as \"redis://10.0.0.5:6379\", its password in a file of its own ({why})")
-        })
+        const EXPECTED: &str = "needs an address such as \"redis://10.0.0.5:6379\"";
+        RedisUrl::parse(text(raw).unwrap_or_default().trim()).map_err(|rule| format!("{EXPECTED}, {rule}"))
     }
 
     fn literal(&self) -> String {

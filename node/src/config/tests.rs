@@ -94,7 +94,7 @@ const REFUSED: &[(&str, &str)] = &[
     ("[server]\nlisten = \"x\ny\"", "error[C011]: not TOML: invalid basic string, expected `\"` at s.toml:2:12"),
     (
         "[bridge.redis]\nurl = \"redis://:secret@db:6379\"",
-        r#"error[C012]: "bridge.redis.url" needs an address such as "redis://10.0.0.5:6379", its password in a file of its own (use bridge.redis.password_file), found "redis://…@db:6379" at s.toml:2:1"#,
+        r#"error[C012]: "bridge.redis.url" needs an address such as "redis://10.0.0.5:6379", its password in a file of its own, found "redis://…@db:6379" at s.toml:2:1"#,
     ),
     (
         "[bridge.redis]\nurl = \"redis://db\"\npassword_file = \"/gone\"",
