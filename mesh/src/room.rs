@@ -25,6 +25,11 @@ impl RoomKey {
         key.contains('\0').then_some(RoomKey(key))
     }
 
+    /// A copy with its own allocation, for keys that outlive their frame: a decoded key shares the buffer of the whole frame.
+    pub(crate) fn detached(&self) -> RoomKey {
+        RoomKey(ByteString::from(&*self.0))
+    }
+
     /// The namespace part.
     pub fn namespace(&self) -> &str {
         self.parts().0

@@ -175,7 +175,8 @@ impl Book {
     /// The room, remembered from now on.
     pub(crate) fn room(&mut self, key: &RoomKey) -> &mut BookRoom {
         let last = self.watermark;
-        self.rooms.entry(key.clone()).or_insert_with(|| BookRoom { last, stamped: last, ..BookRoom::default() })
+        let key = if self.rooms.contains_key(key) { key.clone() } else { key.detached() };
+        self.rooms.entry(key).or_insert_with(|| BookRoom { last, stamped: last, ..BookRoom::default() })
     }
 
     /// The facts answers about `room` are judged by.

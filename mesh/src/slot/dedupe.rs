@@ -173,9 +173,9 @@ impl Ids {
         self.0.stamps.get(&(room.clone(), id.clone())).copied()
     }
 
-    /// Remembers the answer.
+    /// Remembers the answer. The key is copied, because `room` and `id` would keep the buffer of their frame alive for the whole window.
     pub(crate) fn record(&mut self, room: &RoomKey, id: &ByteString, stamp: Stamp, now: Instant) {
-        self.0.record((room.clone(), id.clone()), stamp, now + ID_WINDOW, IDS_MAX);
+        self.0.record((room.detached(), ByteString::from(&**id)), stamp, now + ID_WINDOW, IDS_MAX);
     }
 
     /// All that are remembered, the oldest first.
@@ -283,5 +283,15 @@ mod tests {
         assert_eq!(ids.answer(&room, &"k".into(), now), Some(STAMP));
         ids.expire(now + ID_WINDOW);
         assert!(ids.0.stamps.is_empty() && ids.0.order.is_empty());
+    }
+
+    #[test]
+    fn a_remembered_id_does_not_keep_the_buffer_of_its_frame() {
+        let (mut ids, buffer) = (Ids::default(), bytes::Bytes::from(b"/\0akey and a large payload".to_vec()));
+        let room = RoomKey::from_bytes(buffer.slice(..3)).unwrap();
+        ids.record(&room, &ByteString::try_from(buffer.slice(3..6)).unwrap(), STAMP, clock());
+        drop(room);
+        assert_eq!(ids.answer(&RoomKey::new("/", "a"), &"key".into(), clock()), Some(STAMP));
+        assert!(buffer.is_unique());
     }
 }
