@@ -90,6 +90,11 @@ impl Limits {
         self.retention.as_ref().map_or_else(|| self.usual(), |retention| retention.keep(room))
     }
 
+    /// How long a publish waits for its acknowledgement. A large one gets a second more per MiB, to reach the owner and the replica.
+    pub(crate) fn publish_timeout(&self, payload_bytes: usize) -> Duration {
+        self.patience + Duration::from_secs(payload_bytes as u64 >> 20)
+    }
+
     /// How long a join waits for an owner.
     pub(crate) fn patience_of(&self, want: Want) -> Duration {
         if want == Want::Settled { self.settled } else { self.patience }
@@ -109,5 +114,16 @@ impl Limits {
 
     fn usual(&self) -> Keep {
         Keep { size: self.history_size, ttl: self.history_ttl, since_ms: 0 }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_publish_gets_one_more_second_per_mebibyte() {
+        let seconds = [200, 900_000, 100 << 20].map(|bytes| Limits::default().publish_timeout(bytes).as_secs());
+        assert_eq!(seconds, [5, 5, 105]);
     }
 }

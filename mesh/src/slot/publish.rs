@@ -62,7 +62,7 @@ impl Slots {
     pub(super) fn publish_frame(&mut self, frame: Frame, ask: Ask, is_new: bool, now: Instant, now_ms: u64) {
         let number = frame.slot;
         let limits = self.config.limits.clone();
-        let deadline = now + limits.patience;
+        let deadline = now + limits.publish_timeout(frame.payload.len());
         self.slot(number);
         let seat = self.seats.get_mut(&number);
         if let Some(lead) = seat.filter(|seat| seat.is_closed()).and_then(|seat| seat.lead_mut()) {

@@ -130,9 +130,9 @@ impl Queue {
         Some(unanswered.ask)
     }
 
-    /// Takes out all whose deadline passed; what their askers are to be told.
+    /// Removes the oldest publishes whose deadlines passed, and returns their replies. Those behind a large publish wait as long as it does.
     pub(crate) fn give_up(&mut self, now: Instant) -> Vec<(Ask, Answer)> {
-        let count = self.publishes.partition_point(|unanswered| unanswered.deadline <= now);
+        let count = self.publishes.iter().take_while(|unanswered| unanswered.deadline <= now).count();
         self.bytes -= self.publishes.range(..count).map(Unanswered::bytes).sum::<usize>();
         self.publishes.drain(..count).map(|unanswered| unanswered.refused(UNREACHABLE)).collect()
     }
@@ -183,5 +183,16 @@ pub(super) mod tests {
                 assert_eq!(queue.bytes(), 0);
             }
         }
+    }
+
+    #[test]
+    #[expect(clippy::disallowed_methods, reason = "any moment will do, and an `Instant` cannot be made otherwise")]
+    fn a_publish_does_not_time_out_before_an_older_one() {
+        let (mut queue, now) = (Queue::default(), Instant::now());
+        for (token, seconds) in [(1, 5), (2, 20), (3, 5), (4, 5), (5, 5)] {
+            assert!(queue.push(frame(1), Ask { shard: 0, token }, now + Duration::from_secs(seconds)).is_ok());
+        }
+        assert_eq!(queue.give_up(now + Duration::from_secs(5)).len(), 1);
+        assert_eq!(queue.give_up(now + Duration::from_secs(20)).len(), 4);
     }
 }
