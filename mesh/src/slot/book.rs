@@ -172,11 +172,10 @@ impl Book {
         Resume { lineage: self.term.lineage, n: self.n, rooms, watermark: self.watermark }
     }
 
-    /// The room, remembered from now on.
+    /// The room, remembered from now on. This copies the key, so code that runs for every frame looks in `rooms` first.
     pub(crate) fn room(&mut self, key: &RoomKey) -> &mut BookRoom {
         let last = self.watermark;
-        let key = if self.rooms.contains_key(key) { key.clone() } else { key.detached() };
-        self.rooms.entry(key).or_insert_with(|| BookRoom { last, stamped: last, ..BookRoom::default() })
+        self.rooms.entry(key.detached()).or_insert_with(|| BookRoom { last, stamped: last, ..BookRoom::default() })
     }
 
     /// The facts answers about `room` are judged by.
@@ -274,7 +273,7 @@ impl Book {
         if !frame.id.is_empty() {
             self.ids.record(&frame.room, &frame.id, stamp, now);
         }
-        let room = self.room(&frame.room);
+        let room = if let Some(room) = self.rooms.get_mut(&frame.room) { room } else { self.room(&frame.room) };
         (frame.n, frame.prev) = (stamp.n, std::mem::replace(&mut room.stamped, stamp.n));
         let frame = Arc::new(frame);
         if alone && self.tail.is_empty() {
@@ -352,7 +351,7 @@ impl Book {
     /// The room's log keeps the frame within these `limits`; without any it keeps nothing.
     fn show(&mut self, frame: &Arc<Frame>, limits: Option<&Limits>, now_ms: u64) {
         self.shown = frame.n;
-        let room = self.room(&frame.room);
+        let room = if let Some(room) = self.rooms.get_mut(&frame.room) { room } else { self.room(&frame.room) };
         // A copy may have been told of the room when this frame was already in it.
         if frame.n > room.last {
             (room.last, room.newest_ms) = (frame.n, now_ms);
