@@ -39,6 +39,8 @@ describe("arguments", () => {
       await done(sender, "room:publish", { room: String(room), event: 1, args: ["a"] });
       await done(sender, "room:publish", { room, event: "1", args: ["b"] });
       await post("publish", { rooms: [room], except: 8, event: 2 });
+      // A message for one socket has no order against those of a room.
+      await gets(events, 3);
       await post("emit", { socket: member.id, event: 3 });
       await gets(events, 4);
       assert.deepEqual(events, [[1, "a"], ["1", "b"], [2], [3]]);
