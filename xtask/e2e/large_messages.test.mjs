@@ -5,7 +5,8 @@
 import assert from "node:assert/strict";
 import { randomBytes } from "node:crypto";
 import { test } from "node:test";
-import { connect, join, received, TRANSPORTS } from "./lib/client.mjs";
+import { Fetch } from "socket.io-client";
+import { connect, join, received } from "./lib/client.mjs";
 import { withNodes } from "./lib/configured.mjs";
 import { scatter } from "./lib/scatter.mjs";
 import { until } from "./lib/wait.mjs";
@@ -13,12 +14,14 @@ import { until } from "./lib/wait.mjs";
 const BYTES = Number(process.env.LARGE_MESSAGE_BYTES ?? 17_000_000);
 const WAIT_MS = 120_000;
 const SETTINGS = `socketio.max_payload = "${Math.ceil(BYTES / 1e6) + 1}MB"`;
+// Node's default polling transport copies the whole response for every chunk, which takes minutes at the full size.
+const TRANSPORTS = ["websocket", Fetch];
 const text = randomBytes(BYTES / 2).toString("hex");
 
 /** Connects a client of each transport to each URL. The first client of each transport publishes, and all receive both messages. */
 async function exchange(urls, target = { room: "r" }) {
   const sockets = [];
-  for (const url of urls) for (const transport of Object.values(TRANSPORTS)) sockets.push(await connect(url, transport));
+  for (const url of urls) for (const transport of TRANSPORTS) sockets.push(await connect(url, { transports: [transport] }));
   await Promise.all(sockets.map((socket) => join(socket, "r")));
   const lists = sockets.map((socket) => received(socket, "m"));
   for (const [n, socket] of sockets.slice(0, 2).entries()) {
