@@ -3,8 +3,8 @@
 //! How to read it: `record` (what is evidence) → `check` (what is promised) → `round` (burst, fault, healing, judgement) →
 //! `test` (rounds on processes) → `kill`, `stop`, `cut`, `scale`, `roll`, `sessions` (the faults). `fleet` starts the clients:
 //! `publisher`, `subscriber`, `official`; `cluster` and `network` hold the processes. `cargo xtask chaos` builds everything and
-//! starts the program; whoever has other nodes uses [`Rounds`]. `operations` is a separate trial on the same `cluster`: it checks
-//! stored history through the HTTP API.
+//! starts the program; a program that starts its own nodes uses [`Rounds`]. `operations` is a separate trial on the same `cluster`:
+//! it checks stored history through the HTTP API.
 //!
 //! Invariants: exit code 0 when every promise held, 1 when one did not or nothing could be shown, 77 when a fault cannot be
 //! made on this machine; servers' logs are no evidence.

@@ -6,7 +6,7 @@
 //! - own bytes wait in as few segments as their place between those of rooms allows: however small an answer is, it costs its
 //!   bytes;
 //! - rooms and own answers are bounded apart: a large answer over a slow line is no reason to cut anybody off;
-//! - neither is a burst: whoever is beyond `limits.queue_bytes` is kept while it catches up, as far as [`behind_max`];
+//! - neither is a burst: a connection beyond `limits.queue_bytes` stays open while it catches up, as far as [`behind_max`];
 //! - both bounds grow with the size of what is queued, so that a few large messages never cut off a client that reads them.
 
 use std::collections::VecDeque;

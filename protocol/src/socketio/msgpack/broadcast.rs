@@ -26,7 +26,7 @@ pub struct Broadcast {
     pub nsp: ByteString,
     /// Name and arguments.
     pub args: Args,
-    /// Its members are meant; none = everybody in the namespace. An empty name matches no room.
+    /// The target rooms; none = every socket of the namespace. An empty name matches no room.
     pub rooms: Vec<ByteString>,
     /// Their members are not meant.
     pub except: Vec<ByteString>,
