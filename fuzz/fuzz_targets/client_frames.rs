@@ -11,7 +11,7 @@ use tokio_tungstenite::tungstenite::{
     protocol::{Role, WebSocketConfig, WebSocketContext},
 };
 
-#[path = "../../node/src/transport/frames.rs"]
+#[path = "../../node/src/server/transport/frames.rs"]
 mod frames;
 
 use frames::Frames;

@@ -8,10 +8,10 @@ use http::{HeaderMap, HeaderName, HeaderValue};
 use libfuzzer_sys::fuzz_target;
 use starling::config::{self, Networks};
 
-#[path = "../../node/src/server/guest.rs"]
-mod guest;
+#[path = "../../node/src/server/remote_addr.rs"]
+mod remote_addr;
 
-use guest::{Guest, Visit};
+use remote_addr::{Guest, Visit};
 
 const FORWARDED_FOR: HeaderName = HeaderName::from_static("x-forwarded-for");
 const PROXY: IpAddr = IpAddr::V4(Ipv4Addr::new(10, 0, 0, 1));

@@ -10,23 +10,23 @@
 //! - whatever is asked of the cluster is answered in time, and says which nodes were not heard.
 
 mod access;
-mod answer;
 mod batch;
 mod body;
-mod calls;
 mod cluster;
 mod drain;
 mod health;
 mod openapi;
-mod operate;
+mod operations;
 mod page;
 mod parameters;
-mod places;
+mod permits;
+mod publish;
 mod rebalance;
 mod refusal;
+mod response;
 mod rights;
 mod rooms;
-mod say;
+mod routes;
 mod serve;
 mod sockets;
 mod tap;
@@ -45,12 +45,13 @@ use axum::response::{IntoResponse, Json, Response};
 use axum::routing::{MethodFilter, get, on};
 use tokio::sync::Semaphore;
 
-use crate::handler::Node;
-use crate::metrics::{Format, Metrics};
+use crate::{
+    metrics::{Format, Metrics},
+    shard::handler::Node,
+};
 
 use access::Holder;
 pub use access::Keys;
-use calls::{CALLS, Caller};
 pub use cluster::{
     BoxFuture, ClusterInfo, ClusterReport, LinkReport, LinkState, LoadReport, MemberReport, MemberState, OpenReport,
     PlacementReport, SeatsReport,
@@ -61,6 +62,7 @@ pub use health::{Check, Fact, HEARTBEAT_MAX, Health, Report};
 pub use rebalance::{NodeMoves, Rebalance, RebalanceOrder, RebalanceReport};
 use refusal::Refusal;
 pub use rights::{RevokeOrder, RevokeReport, Rights, RightsQuestion, RightsReport};
+use routes::{CALLS, Caller};
 pub use serve::{Balancers, serve};
 pub use tap::TAPS_MAX;
 

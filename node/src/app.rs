@@ -3,8 +3,11 @@
 //! Invariants: whatever can fail at the start fails before a client is served, with one sentence that says what; a stop
 //! begins with readiness and ends with the store; the last thing written is the clean marker.
 
+mod drain;
 mod handover;
-mod leave;
+pub(crate) mod mesh_events;
+pub(crate) mod reload;
+pub(crate) mod shard_thread;
 mod start;
 
 use std::{
@@ -23,23 +26,29 @@ use tokio::{
 };
 
 use crate::{
-    admin_ui,
     api::{self, DrainReport, DrainState, Fact},
-    auth::{self, Desk, Revoked},
-    backend::{heir, will},
-    clock,
-    cluster::{Cluster, Sampler},
-    cluster_key,
-    config::{Config, Loaded, Sources},
-    context::Context,
-    departure::Urgency,
-    facts,
-    forgotten::Forgotten,
-    handler::{self, Handler, NoHandler},
-    memory, preflight, rebalance,
-    reload::{Configuration, SetFilter},
-    run::Kept,
-    tls,
+    app::shard_thread::Kept,
+    cluster::{Cluster, Sampler, key, rebalance::run},
+    config::{Config, Loaded, Sources, preflight},
+    extensions::{
+        admin_ui,
+        backend::{backup_node, socket_backup},
+    },
+    server::tls,
+    shard::{
+        context::Context,
+        handler::{self, Handler, NoHandler},
+    },
+    state::{
+        auth::{self, Desk, Revoked},
+        memory, replicated_set,
+        shutdown::Urgency,
+        tombstones::Forgotten,
+    },
+    util::{
+        clock,
+        file_watch::{Configuration, SetFilter},
+    },
 };
 use start::{Begun, Ends, Node, Serving};
 #[cfg(test)]
@@ -115,18 +124,18 @@ async fn run(
         result = live(node) => result,
         () = serve_admin(&context, admin) => Ok(()),
         () = beat(&context) => Ok(()),
-        () = rebalance::run(&context) => Ok(()),
+        () = run::run(&context) => Ok(()),
         () = configuration.follow(&context, hangup) => Ok(()),
         () = tls::watch(&context) => Ok(()),
         () = auth::watch(&context) => Ok(()),
-        () = facts::follow::<Revoked>(&context) => Ok(()),
-        () = cluster_key::watch(&context, keys) => Ok(()),
+        () = replicated_set::follow::<Revoked>(&context) => Ok(()),
+        () = key::watch(&context, keys) => Ok(()),
         () = context.api_keys.watch(&context.metrics) => Ok(()),
-        () = facts::follow::<Forgotten>(&context) => Ok(()),
+        () = replicated_set::follow::<Forgotten>(&context) => Ok(()),
         () = memory::watch(&context) => Ok(()),
         () = admin_ui::attend(&context) => Ok(()),
-        () = will::follow(&context) => Ok(()),
-        () = heir::attend(&context) => Ok(()),
+        () = socket_backup::follow(&context) => Ok(()),
+        () = backup_node::attend(&context) => Ok(()),
         () = listen_for_signals(terminate, interrupt, &context) => Ok(()),
     }
 }
@@ -231,7 +240,7 @@ async fn stop(
     mesh: Option<JoinHandle<anyhow::Result<()>>>,
     bridge: Option<JoinHandle<()>>,
 ) -> anyhow::Result<()> {
-    let handed_over = leave::leave(context).await;
+    let handed_over = drain::leave(context).await;
     end.shards.cancel();
     let kept = join_shards(shards);
     end.bridge.cancel();
@@ -251,7 +260,7 @@ async fn stop(
         Ok(kept) => keep(context, kept).await,
         Err(error) => Err(error),
     };
-    leave::write_out(context).await;
+    drain::write_out(context).await;
     let closed = context.store.close().context("the store was not closed cleanly");
     stored.and(closed).and(left).and(handed_over)?;
     tracing::info!("stopped");

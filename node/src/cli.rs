@@ -3,7 +3,8 @@
 //! Invariants: exit codes are those of interface.md 3; what a command answers goes to standard output, everything else to
 //! standard error; a closed pipe ends the output and nothing else.
 
-mod ask;
+mod admin_client;
+pub(crate) mod archive;
 mod config;
 mod dev;
 mod doctor;
@@ -33,7 +34,7 @@ use std::process::ExitCode;
 use clap::builder::{PathBufValueParser, TypedValueParser};
 use clap::{Args, CommandFactory, Parser, Subcommand};
 
-use self::ask::AskArgs;
+use self::admin_client::AskArgs;
 use crate::config::{Loaded, Problem, check_path};
 
 /// What runs a node: returns when the node has stopped, an error if it could not start or had to give up.

@@ -3,6 +3,11 @@
 //! Invariants: bounded time: a peer that does not answer is `silent`, never waited for; a node without a mesh is a
 //! cluster of one that owns everything.
 
+pub(crate) mod auth_admin;
+pub(crate) mod key;
+pub(crate) mod revocation;
+pub(crate) mod shedder;
+
 use std::{
     sync::{Arc, atomic::Ordering},
     time::Duration,
@@ -22,15 +27,15 @@ use crate::{
         BoxFuture, ClusterInfo, ClusterReport, Fact, LinkReport, LinkState, MemberReport, MemberState, OpenReport,
         PlacementReport,
     },
-    clock,
-    context::Context,
     metrics::{self, Label as _, Lane, MeshRefusal, process},
+    shard::context::Context,
+    util::clock,
 };
 
 mod changes;
 mod load;
 mod placement;
-mod rebalance;
+pub(crate) mod rebalance;
 mod threads;
 
 pub(crate) use changes::changes;
@@ -217,7 +222,7 @@ impl Sampler {
     pub(crate) fn sample(&mut self, context: &Context) {
         let metrics = &context.metrics;
         let bytes = |bytes: u64| i64::try_from(bytes).unwrap_or(i64::MAX);
-        let mailboxes: usize = context.shards.iter().map(crate::mailbox::Sender::bytes).sum();
+        let mailboxes: usize = context.shards.iter().map(crate::util::mailbox::Sender::bytes).sum();
         metrics.mailbox_bytes.of(metrics::Queue::Shard).set(bytes(mailboxes as u64));
         let limit = context.settings().config.limits.connections;
         metrics.connections_limit.set(bytes(limit as u64));

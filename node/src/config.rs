@@ -13,17 +13,18 @@ mod auth;
 mod backend;
 mod bridge;
 mod check;
+mod defaults;
 mod encoding;
 mod environment;
 mod key;
 mod limits;
 mod namespace;
 mod origins;
+pub(crate) mod preflight;
 mod problem;
+mod reload;
 mod render;
-mod renew;
 mod secret;
-mod settle;
 mod source;
 mod spelling;
 mod url;
@@ -51,8 +52,8 @@ pub use namespace::{Class, HistoryRule, Namespace, Recovery, Relay, RoomRule, Wh
 pub use origins::Origins;
 pub(crate) use origins::canonical_origin;
 pub use problem::{Code, Origin, Problem};
+pub(crate) use reload::{changes, renew};
 pub use render::{environment, environment_json, example, show, show_json};
-pub(crate) use renew::{changes, renew};
 pub use secret::{KEY_BYTES_MIN, read_key_file, read_password_file};
 pub(crate) use secret::{judge_key, previous_of};
 pub use source::{Facts, File, Flag, Sources};
@@ -248,11 +249,11 @@ impl From<Config> for Loaded {
 /// prints one line per problem and ends with exit code 78. Warnings alone are no error.
 pub fn load(sources: &Sources) -> Result<Loaded, Vec<Problem>> {
     let mut notes = Notes::default();
-    let mut config = settle::defaults(&sources.facts);
+    let mut config = defaults::defaults(&sources.facts);
     let file_is_readable = source::apply(sources, &mut config, &mut notes);
     let Notes { origins, mut problems } = notes;
     spelling::normalize(&mut config);
-    settle::settle(&mut config, &origins, sources.file.is_some());
+    defaults::settle(&mut config, &origins, sources.file.is_some());
     // A file that is not TOML hides every value it holds: rules across keys would accuse the wrong ones.
     if file_is_readable {
         check::check(&config, &origins, &mut problems);

@@ -19,14 +19,14 @@ use serde_json::{Value, json, value::RawValue};
 use xxhash_rust::xxh3::xxh3_64;
 
 use crate::{
-    archive::{Line, Reading},
-    auth::{self, Keys},
-    bridge::{
+    cli::archive::{Line, Reading},
+    config::Auth,
+    extensions::redis::{
         plain, requests,
         resp::{Part, Replies},
     },
-    config::Auth,
-    envelope,
+    state::auth::{self, Keys},
+    util::envelope,
 };
 
 const LIMITS: DecoderLimits = DecoderLimits { attachments: 10, bytes: 4_000, name_bytes: 64, json_depth: 64 };

@@ -28,7 +28,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::{
     config::{Class, Config, History, HistoryRule, Namespace, RECOVERY_WINDOW, Recovery, Relay, RoomRule, Who},
-    recovery,
+    shard::recovery,
 };
 
 mod capability;

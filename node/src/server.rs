@@ -4,17 +4,20 @@
 //! upgrade and version; a session keeps its version; every answer carries the CORS headers its origin may see; a header block
 //! is bounded in bytes, number and time.
 
+mod acceptor;
+pub mod assets;
 mod cors;
-mod door;
-mod guest;
+pub(crate) mod forward;
 mod query;
+mod remote_addr;
 mod site;
+pub(crate) mod tls;
+pub(crate) mod transport;
 mod websocket;
 
 use std::{convert::Infallible, rc::Rc, time::Duration};
 
 use bytes::Bytes;
-use guest::{Guest, Visit};
 use http::{HeaderValue, Method, Request, Response, StatusCode, header};
 use http_body_util::Full;
 use hyper::{body::Incoming, server::conn::http1, service::service_fn};
@@ -24,6 +27,7 @@ use protocol::{
     engine::{Revision, session::Refusal},
     sid::Sid,
 };
+use remote_addr::{Guest, Visit};
 use tokio::{
     io::{AsyncRead, AsyncWrite},
     net::TcpStream,
@@ -33,21 +37,20 @@ use tokio_rustls::server::TlsStream;
 use websocket::{Invalid, is_upgrade};
 
 use crate::{
-    admission::{Newcomer, NoPlace},
-    clock,
-    forward::edge,
-    http_syntax,
-    message::Message,
     metrics::{HandshakeError, RejectReason},
-    shard::Shard,
-    transport::{
-        Body, PollReply,
-        polling::{self, Home},
-        tcp::Tcp,
+    server::{
+        forward::edge,
+        transport::{
+            Body, PollReply,
+            polling::{self, Home},
+        },
     },
+    shard::{Shard, message::Message, tcp::Tcp},
+    state::admission::{Newcomer, NoPlace},
+    util::{clock, http_syntax},
 };
 
-pub(crate) use door::accept;
+pub(crate) use acceptor::accept;
 pub(crate) use query::Query;
 
 /// When somebody who is sent away may come again, in seconds.

@@ -3,6 +3,20 @@
 //! Invariants: the gateway is borrowed only inside `with`, which never awaits; every input ends by waking the turn; every
 //! task that has something to finish is on one tracker and ends with the shard.
 
+pub(crate) mod commands;
+pub(crate) mod connection;
+pub(crate) mod context;
+pub(crate) mod counters;
+pub(crate) mod gateway;
+pub mod handler;
+pub(crate) mod message;
+pub(crate) mod outbox;
+pub(crate) mod raw_socket;
+pub(crate) mod recovery;
+pub(crate) mod room;
+pub(crate) mod tcp;
+pub(crate) mod ws_writer;
+
 use std::{
     cell::{Cell, RefCell},
     rc::Rc,
@@ -15,10 +29,12 @@ use tokio::sync::Notify;
 use tokio_util::{sync::CancellationToken, task::TaskTracker};
 
 use crate::{
-    context::Context,
-    gateway::{Gateway, Task},
-    key::ConnKey,
-    message::Message,
+    shard::{
+        context::Context,
+        gateway::{Gateway, Task},
+        message::Message,
+    },
+    util::conn_key::ConnKey,
 };
 
 /// What is read from a client at once.

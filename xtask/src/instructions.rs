@@ -50,35 +50,35 @@ const CASES: [Case; 7] = [
         what: "fan-out: one frame to 100 outboxes",
         package: "node",
         kind: "lib",
-        test: "counted::one_frame_goes_to_a_hundred_outboxes",
+        test: "benches::one_frame_goes_to_a_hundred_outboxes",
         calls: 30,
     },
     Case {
         what: "slot: stamp a message",
         package: "mesh",
         kind: "lib",
-        test: "counted::a_message_gets_its_place_in_a_slot",
+        test: "benches::a_message_gets_its_place_in_a_slot",
         calls: 300,
     },
     Case {
         what: "mesh: write and read a frame",
         package: "mesh",
         kind: "lib",
-        test: "counted::a_frame_crosses_between_two_nodes",
+        test: "benches::a_frame_crosses_between_two_nodes",
         calls: 300,
     },
     Case {
         what: "mesh: ring of 10 nodes",
         package: "mesh",
         kind: "lib",
-        test: "counted::a_ring_of_ten_nodes_is_built",
+        test: "benches::a_ring_of_ten_nodes_is_built",
         calls: 5,
     },
     Case {
         what: "store: append and commit 100 records",
         package: "persistence",
         kind: "lib",
-        test: "counted::a_hundred_records_are_appended_and_committed",
+        test: "benches::a_hundred_records_are_appended_and_committed",
         calls: 5,
     },
 ];
@@ -158,7 +158,7 @@ pub(crate) fn time() -> Result<bool> {
     let mut cargo = run::cargo(&["test", "--release", "--locked", "--lib", "--test", "counted"]);
     let packages: BTreeSet<&str> = CASES.iter().map(|case| case.package).collect();
     cargo.args(packages.iter().flat_map(|package| ["--package", package]));
-    run::check(cargo.args(["--", "--ignored", "--nocapture", "--exact", "timed", "counted::timed"]))?;
+    run::check(cargo.args(["--", "--ignored", "--nocapture", "--exact", "timed", "benches::timed"]))?;
     println!("commit {}, on {}", run::commit()?, run::machine()?);
     Ok(true)
 }

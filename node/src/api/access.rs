@@ -23,7 +23,7 @@ use super::{Shared, refusal::Refusal};
 use crate::{
     config::{ApiKey, Role, read_api_key},
     metrics::Metrics,
-    reload,
+    util::file_watch,
 };
 
 type Code = [u8; 32];
@@ -102,7 +102,7 @@ impl Keys {
 
     /// Keeps the keys those of the files, for as long as the node lives.
     pub(crate) async fn watch(&self, metrics: &Metrics) {
-        reload::watch("the keys of the API", &metrics.api_key_reloads, async || self.look()).await;
+        file_watch::watch("the keys of the API", &metrics.api_key_reloads, async || self.look()).await;
     }
 
     fn code(&self, key: &[u8]) -> Code {

@@ -11,9 +11,9 @@ use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
 
 use super::{
-    answer::Written,
-    calls::{Call, Caller, Given},
     refusal::{Refusal, RefusalBody},
+    response::Written,
+    routes::{Call, Caller, Given},
 };
 
 /// Calls in one batch.

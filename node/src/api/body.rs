@@ -13,8 +13,8 @@ use tokio::{
 
 use super::refusal::Refusal;
 use crate::{
-    handler::{Code, Refused},
-    log_limit::warn_limited,
+    shard::handler::{Code, Refused},
+    util::log_limit::warn_limited,
 };
 
 /// A body of this size is always allowed, because a batch holds many calls. A larger one needs a permit.

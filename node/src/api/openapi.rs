@@ -10,8 +10,8 @@ use schemars::{
 use serde_json::{Map, Value, json};
 
 use super::{
-    calls::{CALLS, Call, Shapes},
     refusal::RefusalBody,
+    routes::{CALLS, Call, Shapes},
 };
 
 /// Makes schemas of what calls read and of what they write: a field that is left out of an answer may be demanded in a

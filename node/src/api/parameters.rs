@@ -6,11 +6,11 @@ use bytestring::ByteString;
 use serde::{Deserialize, Deserializer, de::Error};
 use serde_json::value::RawValue;
 
-use super::{calls::Caller, refusal::Refusal};
+use super::{refusal::Refusal, routes::Caller};
 use crate::{
-    envelope::{self, Name},
-    handler::{Args, Speech},
     policy::USER_ROOM,
+    shard::handler::{Args, Speech},
+    util::envelope::{self, Name},
 };
 
 /// The namespace of clients that ask for none.

@@ -7,7 +7,7 @@ use axum::{
 use schemars::JsonSchema;
 use serde::Serialize;
 
-use crate::handler::{Code, Refused};
+use crate::shard::handler::{Code, Refused};
 
 /// See the module.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -8,11 +8,11 @@ use serde::{Deserialize, Serialize};
 
 use super::{
     BoxFuture,
-    calls::Caller,
     parameters::{name, optional_name},
     refusal::Refusal,
+    routes::Caller,
 };
-use crate::{auth::MILLISECONDS, envelope::Name, policy::Action};
+use crate::{policy::Action, state::auth::MILLISECONDS, util::envelope::Name};
 
 /// Who knows what clients may, and can take their tokens from them.
 pub trait Rights: Send + Sync {

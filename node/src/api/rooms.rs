@@ -8,14 +8,14 @@ use tokio::time::timeout;
 
 use super::{
     PlacementReport,
-    calls::Caller,
     parameters::{name, root},
     refusal::Refusal,
+    routes::Caller,
     sockets::{PATIENCE, Partial, page},
 };
 use crate::{
-    envelope::{self, Name},
-    handler::{History, Item, Page, Present},
+    shard::handler::{History, Item, Page, Present},
+    util::envelope::{self, Name},
 };
 
 #[derive(Deserialize, JsonSchema)]

@@ -18,11 +18,11 @@ use tower_service::Service;
 
 use super::{
     State,
-    places::{Place, Places},
+    permits::{Place, Places},
     refusal::Refusal,
     router,
 };
-use crate::{http_syntax, introduction};
+use crate::util::{http_syntax, proxy_protocol};
 
 /// Connections at once. One more takes the place of whoever has been silent longest.
 const CONNECTIONS_MAX: usize = 1_024;
@@ -61,7 +61,7 @@ pub async fn serve(listener: TcpListener, state: State, balancers: Option<Balanc
             let served = async {
                 if let Some(balancers) = balancers {
                     let trusted = balancers(peer.ip().to_canonical());
-                    if let Err(error) = introduction::pass(&mut stream, peer.ip(), trusted, FIRST_SILENCE_MAX).await {
+                    if let Err(error) = proxy_protocol::pass(&mut stream, peer.ip(), trusted, FIRST_SILENCE_MAX).await {
                         return tracing::debug!(%error, "a connection to the admin port was refused");
                     }
                 }

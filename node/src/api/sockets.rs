@@ -8,13 +8,13 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::{
-    calls::Caller,
     parameters::{Whom, root},
     refusal::Refusal,
+    routes::Caller,
 };
 use crate::{
-    envelope::Name,
-    handler::{Listing, Reached, SocketInfo},
+    shard::handler::{Listing, Reached, SocketInfo},
+    util::envelope::Name,
 };
 
 /// How long nodes may take.

@@ -8,12 +8,12 @@ use schemars::JsonSchema;
 use serde::Serialize;
 
 use super::{
-    answer::Lines,
-    calls::Caller,
     refusal::Refusal,
+    response::Lines,
     rooms::{PastItem, Room},
+    routes::Caller,
 };
-use crate::handler::{Code, Heard, Refused};
+use crate::shard::handler::{Code, Heard, Refused};
 
 /// Readers at once.
 pub const TAPS_MAX: usize = 64;

@@ -10,7 +10,7 @@ use serde_json::{Value, json};
 use tower::ServiceExt;
 
 use super::*;
-use crate::handler::NoHandler;
+use crate::shard::handler::NoHandler;
 
 struct Alone;
 

@@ -14,7 +14,11 @@ use tokio::{
     time::{Instant, sleep},
 };
 
-use crate::{clock, context::Context, departure::Urgency, message::Message};
+use crate::{
+    shard::{context::Context, message::Message},
+    state::shutdown::Urgency,
+    util::clock,
+};
 
 /// How often the shards are polled.
 const POLL: Duration = Duration::from_millis(50);

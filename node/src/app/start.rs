@@ -27,36 +27,43 @@ use layers::Layers;
 pub(super) use log::log;
 
 #[cfg(test)]
-use crate::gateway::Gateway;
+use crate::shard::gateway::Gateway;
 use crate::{
-    addresses::Addresses,
     api::Health,
-    assets::{Assets, Options},
-    auth::Gate,
-    backend::{self, Behind},
-    bridge::{self, Outward},
-    clock,
-    cluster::Threads,
-    cluster_key,
-    config::{Config, Store, StoreKind, TlsFiles},
-    context::{Context, STORE_QUEUE_BYTES},
-    departure::Departure,
-    forgotten::Forgotten,
-    forward::Carried,
-    handler::Handler,
-    mailbox::{self, mailbox},
-    memory,
-    message::Message,
+    app::shard_thread::{self, Kept},
+    cluster::{Threads, key, rebalance::run::Rebalancer},
+    config::{Config, Store, StoreKind, TlsFiles, preflight},
+    extensions::{
+        backend::{self, Behind},
+        redis::{self, Outward},
+    },
     metrics::Metrics,
-    names::Names,
     policy::Policy,
-    preflight,
-    pressure::Pressure,
-    rebalance::Rebalancer,
-    run::{self, Kept},
-    settings::{Live, Settings},
-    sid_keys::SidKeys,
-    tls::Tls,
+    server::{
+        assets::{Assets, Options},
+        forward::Carried,
+        tls::Tls,
+    },
+    shard::{
+        context::{Context, STORE_QUEUE_BYTES},
+        handler::Handler,
+        message::Message,
+    },
+    state::{
+        auth::Gate,
+        ip_limits::Addresses,
+        memory,
+        settings::{Live, Settings},
+        shutdown::Departure,
+        tombstones::Forgotten,
+    },
+    util::{
+        clock,
+        mailbox::{self, mailbox},
+        names::Names,
+        pressure::Pressure,
+        sid_keys::SidKeys,
+    },
 };
 
 /// Signal number of SIGXFSZ on Linux.
@@ -139,14 +146,14 @@ pub(super) fn serve_clients(node: Node) -> anyhow::Result<Serving> {
         let number = u8::try_from(number).unwrap_or(u8::MAX);
         let slots = slots::restore(&context, &opened, number)?;
         let (context, end, missing) = (context.clone(), end.shards.clone(), missing.clone());
-        let start = run::Start { number, context, slots, inbox, listener, end, missing };
+        let start = shard_thread::Start { number, context, slots, inbox, listener, end, missing };
         let ended = ended.clone().drop_guard();
         shards.push(thread::Builder::new().name(format!("shard-{number}")).spawn(move || {
             let _ended = ended;
-            run::run(start)
+            shard_thread::run(start)
         })?);
     }
-    let bridge = bridge::start(&context, outward, end.bridge.clone())?;
+    let bridge = redis::start(&context, outward, end.bridge.clone())?;
     // The saved state of the slots may be large, and the shards have what they need of it.
     drop(opened);
     announce(&context);
@@ -238,7 +245,7 @@ fn listen_once(address: SocketAddr) -> std::io::Result<std::net::TcpListener> {
 
 fn cluster_keys(config: &Config) -> anyhow::Result<Option<ClusterKeys>> {
     let Some(path) = &config.cluster.key_file else { return Ok(None) };
-    let keys = cluster_key::read(path).map_err(|error| anyhow::anyhow!("cluster.key_file: {error}"))?;
+    let keys = key::read(path).map_err(|error| anyhow::anyhow!("cluster.key_file: {error}"))?;
     Ok(Some(keys))
 }
 

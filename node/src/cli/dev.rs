@@ -6,10 +6,10 @@
 //! - A node that ends by itself is reported and the others go on; the command ends when all have ended.
 //! - The demo is part of this command alone: a node has nothing of it, so that nothing of it can be left on anywhere else.
 
-mod attend;
 mod demo;
 mod nodes;
 mod plan;
+mod process;
 mod view;
 
 use std::sync::Arc;
@@ -20,9 +20,9 @@ use tokio::sync::watch;
 use tokio::task::JoinSet;
 
 use super::{DevArgs, Exit, complain, say};
-use attend::{End, Phase};
 use nodes::Nodes;
 use plan::Plan;
+use process::{End, Phase};
 
 /// How long nodes may take to stop before they are killed: longer than a drain, shorter than patience.
 const STOP_PATIENCE: Duration = Duration::from_secs(15);
@@ -60,7 +60,7 @@ async fn supervise(plan: Arc<Plan>) -> anyhow::Result<Exit> {
     let demo = demo::serve(&plan, &nodes, &mut services).await;
     let mut running = JoinSet::new();
     for index in 0..plan.nodes {
-        running.spawn(attend::attend(plan.clone(), nodes.clone(), index, phase.subscribe()));
+        running.spawn(process::attend(plan.clone(), nodes.clone(), index, phase.subscribe()));
     }
     let mut exit = Exit::Ok;
     let ready = nodes.all_serve();

@@ -4,7 +4,7 @@
 
 use std::{thread::sleep, time::Duration};
 
-use super::{DrainArgs, Exit, ask, say};
+use super::{DrainArgs, Exit, admin_client, say};
 use crate::api::{DrainReport, DrainState};
 
 /// How often the node is asked how far it is.
@@ -16,15 +16,15 @@ const SILENT_MAX: u32 = 3;
 pub(super) fn run(arguments: &DrainArgs) -> Exit {
     let DrainArgs { ask: node, now, wait } = arguments;
     let order = serde_json::json!({ "now": now });
-    let mut report: DrainReport = match ask::post(node, "/api/drain", &order) {
+    let mut report: DrainReport = match admin_client::post(node, "/api/drain", &order) {
         Ok(report) => report,
-        Err(error) => return ask::complain(node, &error),
+        Err(error) => return admin_client::complain(node, &error),
     };
     show(&report, node.json);
     let mut silent = 0;
     while *wait && silent < SILENT_MAX {
         sleep(LOOK);
-        match ask::get(node, "/api/drain") {
+        match admin_client::get(node, "/api/drain") {
             Ok(next) => {
                 (report, silent) = (next, 0);
                 if report.state == DrainState::Serving {

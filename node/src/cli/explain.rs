@@ -6,11 +6,11 @@
 use clap::Args;
 
 use super::http::encoded;
-use super::{Exit, ExplainArgs, ask, say};
+use super::{Exit, ExplainArgs, admin_client, say};
 use crate::{
     api::{PlacementReport, RightsQuestion, RightsReport, SeatsReport},
     policy::Action,
-    terminal::{printable, printable_json},
+    util::terminal::{printable, printable_json},
 };
 
 /// Who wants to do what.
@@ -44,9 +44,9 @@ fn rights(arguments: &ExplainArgs, action: Action) -> Exit {
         token: token.clone(),
         member: *member,
     };
-    let report: RightsReport = match ask::post(&arguments.ask, "/api/explain", &question) {
+    let report: RightsReport = match admin_client::post(&arguments.ask, "/api/explain", &question) {
         Ok(report) => report,
-        Err(error) => return ask::complain(&arguments.ask, &error),
+        Err(error) => return admin_client::complain(&arguments.ask, &error),
     };
     if arguments.ask.json {
         say(printable_json(serde_json::json!(report)));
@@ -65,7 +65,7 @@ pub(super) fn run(arguments: &ExplainArgs) -> Exit {
     }
     let (room, namespace) = (encoded(&arguments.room), encoded(&arguments.namespace));
     let path = format!("/api/rooms/{room}?namespace={namespace}");
-    match ask::get::<PlacementReport>(&arguments.ask, &path) {
+    match admin_client::get::<PlacementReport>(&arguments.ask, &path) {
         Ok(placement) if arguments.ask.json => {
             say(serde_json::json!(placement));
             Exit::Ok
@@ -74,7 +74,7 @@ pub(super) fn run(arguments: &ExplainArgs) -> Exit {
             say(text(&placement));
             Exit::Ok
         }
-        Err(error) => ask::complain(&arguments.ask, &error),
+        Err(error) => admin_client::complain(&arguments.ask, &error),
     }
 }
 

@@ -15,7 +15,7 @@ use std::path::Path;
 use serde_json::json;
 
 use super::{Exit, HistoryArgs, HistoryCommand, complain, say};
-use crate::archive::Totals;
+use crate::cli::archive::Totals;
 
 /// What was carried.
 struct Carried {

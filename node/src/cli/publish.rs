@@ -3,7 +3,11 @@
 use clap::Args;
 use serde_json::{Value, json};
 
-use super::{Exit, ask, ask::AskArgs, complain, say};
+use super::{
+    Exit,
+    admin_client::{self, AskArgs},
+    complain, say,
+};
 
 #[derive(Debug, Args)]
 pub(super) struct PublishArgs {
@@ -37,13 +41,13 @@ pub(super) fn run(arguments: &PublishArgs) -> Exit {
         }
     }
     let order = json!({"namespace": namespace, "room": room, "event": event, "args": values, "id": id});
-    match ask::post::<Value>(node, "/api/publish", &order) {
+    match admin_client::post::<Value>(node, "/api/publish", &order) {
         Ok(place) if node.json => say(place),
         Ok(place) => match (place["epoch"].as_str(), place["offset"].as_u64()) {
             (Some(epoch), Some(offset)) => say(format_args!("published to {room} at offset {offset} of epoch {epoch}")),
             _ => say(format_args!("published to {room}, which keeps no history")),
         },
-        Err(error) => return ask::complain(node, &error),
+        Err(error) => return admin_client::complain(node, &error),
     }
     Exit::Ok
 }

@@ -4,7 +4,7 @@
 
 use std::{thread::sleep, time::Duration};
 
-use super::{Exit, RebalanceArgs, ask, say};
+use super::{Exit, RebalanceArgs, admin_client, say};
 use crate::api::{NodeMoves, RebalanceOrder, RebalanceReport};
 
 /// How often the node is asked how it stands.
@@ -16,11 +16,11 @@ pub(super) fn run(arguments: &RebalanceArgs) -> Exit {
     let RebalanceArgs { ask: node, limit, over, dry_run, stop, look, wait } = arguments;
     let over_ms = over.map(|seconds| seconds.saturating_mul(1_000));
     let order = RebalanceOrder { limit: *limit, over_ms, dry_run: *dry_run, stop: *stop };
-    let mut answer = if *look { ask::get(node, PATH) } else { ask::post(node, PATH, &order) };
+    let mut answer = if *look { admin_client::get(node, PATH) } else { admin_client::post(node, PATH, &order) };
     loop {
         let report: RebalanceReport = match answer {
             Ok(report) => report,
-            Err(error) => return ask::complain(node, &error),
+            Err(error) => return admin_client::complain(node, &error),
         };
         show(&report, node.json, *dry_run);
         if !report.silent.is_empty() {
@@ -30,7 +30,7 @@ pub(super) fn run(arguments: &RebalanceArgs) -> Exit {
             return Exit::Ok;
         }
         sleep(LOOK);
-        answer = ask::get(node, PATH);
+        answer = admin_client::get(node, PATH);
     }
 }
 

@@ -3,8 +3,12 @@
 use clap::Args;
 use serde_json::Value;
 
-use super::{Exit, ask, ask::AskArgs, say};
-use crate::terminal::printable;
+use super::{
+    Exit,
+    admin_client::{self, AskArgs},
+    say,
+};
+use crate::util::terminal::printable;
 
 #[derive(Debug, Args)]
 pub(super) struct RoomsArgs {
@@ -17,7 +21,7 @@ pub(super) struct RoomsArgs {
 
 pub(super) fn run(arguments: &RoomsArgs) -> Exit {
     let RoomsArgs { namespace, ask: node } = arguments;
-    ask::pages(node, "/api/rooms", &[("namespace", Some(namespace))], |page| {
+    admin_client::pages(node, "/api/rooms", &[("namespace", Some(namespace))], |page| {
         for room in page["rooms"].as_array().into_iter().flatten() {
             let sockets = room["sockets"].as_u64().unwrap_or_default();
             say(format_args!("{sockets:>7}  {}", printable(room["room"].as_str().unwrap_or_default())));

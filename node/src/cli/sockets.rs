@@ -2,8 +2,13 @@
 
 use clap::Args;
 
-use super::{Exit, ask, ask::AskArgs, rooms::names, say};
-use crate::terminal::printable;
+use super::{
+    Exit,
+    admin_client::{self, AskArgs},
+    rooms::names,
+    say,
+};
+use crate::util::terminal::printable;
 
 #[derive(Debug, Args)]
 pub(super) struct SocketsArgs {
@@ -23,7 +28,7 @@ pub(super) struct SocketsArgs {
 pub(super) fn run(arguments: &SocketsArgs) -> Exit {
     let SocketsArgs { room, user, namespace, ask: node } = arguments;
     let wanted = [("namespace", Some(namespace)), ("room", room.as_ref()), ("user", user.as_ref())];
-    ask::pages(node, "/api/sockets", &wanted, |page| {
+    admin_client::pages(node, "/api/sockets", &wanted, |page| {
         for socket in page["sockets"].as_array().into_iter().flatten() {
             let text = |key: &str| socket[key].as_str().unwrap_or("-").to_owned();
             say(printable(format_args!("{}  {}  {}", text("id"), text("user"), names(&socket["rooms"]))));

@@ -5,7 +5,7 @@
 
 use std::fmt::Write;
 
-use super::ask::{self, AskArgs, AskError};
+use super::admin_client::{self, AskArgs, AskError};
 use super::http;
 use super::{Exit, StatusArgs, say};
 use crate::api::{ClusterReport, LinkState, MemberReport, OpenReport};
@@ -21,14 +21,14 @@ pub(super) fn run(arguments: &StatusArgs) -> Exit {
             }
             if complaints.is_empty() { Exit::Ok } else { Exit::Unhealthy }
         }
-        Err(error) => ask::complain(&arguments.ask, &error),
+        Err(error) => admin_client::complain(&arguments.ask, &error),
     }
 }
 
 /// Whether the asked node is ready, and the cluster as it sees it.
 pub(super) fn ask(node: &AskArgs) -> Result<(bool, ClusterReport), AskError> {
     let ready = http::get(&node.admin, "/readyz")?.status == 200;
-    Ok((ready, ask::get(node, "/api/cluster")?))
+    Ok((ready, admin_client::get(node, "/api/cluster")?))
 }
 
 /// What is not as it should be, one sentence each.

@@ -7,8 +7,13 @@ use std::io::Write;
 use clap::Args;
 use serde_json::Value;
 
-use super::{Exit, ask, ask::AskArgs, complain, http::encoded};
-use crate::terminal::{printable, printable_json};
+use super::{
+    Exit,
+    admin_client::{self, AskArgs},
+    complain,
+    http::encoded,
+};
+use crate::util::terminal::{printable, printable_json};
 
 #[derive(Debug, Args)]
 pub(super) struct TapArgs {
@@ -27,9 +32,9 @@ pub(super) struct TapArgs {
 pub(super) fn run(arguments: &TapArgs) -> Exit {
     let TapArgs { room, count, namespace, ask: node } = arguments;
     let path = format!("/api/rooms/{}/tap?namespace={}", encoded(room), encoded(namespace));
-    let lines = match ask::lines(node, &path) {
+    let lines = match admin_client::lines(node, &path) {
         Ok(lines) => lines,
-        Err(error) => return ask::complain(node, &error),
+        Err(error) => return admin_client::complain(node, &error),
     };
     for (number, line) in (1..).zip(lines) {
         let Ok(line) = line else { break };

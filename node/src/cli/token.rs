@@ -9,13 +9,19 @@ use base64::{Engine, engine::general_purpose::URL_SAFE_NO_PAD};
 use clap::{ArgGroup, Args, Subcommand};
 use serde_json::{Map, Value, json};
 
-use super::{Exit, ServeArgs, ask, ask::AskArgs, complain, report, say, sources};
+use super::{
+    Exit, ServeArgs,
+    admin_client::{self, AskArgs},
+    complain, report, say, sources,
+};
 use crate::{
     api::{RevokeOrder, RevokeReport},
-    auth::{self, BadToken, Keys, issuer::Issuer},
-    clock,
     config::{self, Config, Flag, Jwt, KeySet, Raw},
-    terminal::{printable, printable_json},
+    state::auth::{self, BadToken, Keys, issuer::Issuer},
+    util::{
+        clock,
+        terminal::{printable, printable_json},
+    },
 };
 
 #[derive(Debug, Subcommand)]
@@ -109,9 +115,9 @@ fn revoke(arguments: &Revoke) -> Exit {
         issued_before: *issued_before,
         expires_at: None,
     };
-    let report: RevokeReport = match ask::post(node, "/api/revoke", &order) {
+    let report: RevokeReport = match admin_client::post(node, "/api/revoke", &order) {
         Ok(report) => report,
-        Err(error) => return ask::complain(node, &error),
+        Err(error) => return admin_client::complain(node, &error),
     };
     if node.json {
         say(json!(report));

@@ -3,8 +3,8 @@
 //! Invariants: what is shown follows from the last two answers alone (`sight`), and the picture from that (`picture`); where
 //! there is no terminal the same picture is printed once, as text. A node that does not answer is said to, and asked again.
 
-mod picture;
-mod sight;
+mod render;
+mod snapshot;
 
 use std::{
     io::{IsTerminal, stdin, stdout},
@@ -24,15 +24,15 @@ use ratatui::{
 use serde_json::Value;
 
 use self::{
-    picture::Picture,
-    sight::{Answer, Order, Sight},
+    render::Picture,
+    snapshot::{Answer, Order, Sight},
 };
 use super::{
     Exit,
-    ask::{self, AskArgs, AskError},
+    admin_client::{self, AskArgs, AskError},
     http, say, status,
 };
-use crate::clock;
+use crate::util::clock;
 
 /// How often the node is asked.
 const ASK_EVERY: Duration = Duration::from_secs(1);
@@ -62,7 +62,7 @@ struct Wishes {
 pub(super) fn run(arguments: &TopArgs) -> Exit {
     let first = match look(arguments, None) {
         Ok(first) => first,
-        Err(error) => return ask::complain(&arguments.ask, &error),
+        Err(error) => return admin_client::complain(&arguments.ask, &error),
     };
     if arguments.ask.json || !stdout().is_terminal() || !stdin().is_terminal() {
         return print(arguments, &first);
@@ -94,7 +94,7 @@ fn print(arguments: &TopArgs, first: &Answer) -> Exit {
     thread::sleep(ASK_EVERY);
     let now = match look(arguments, Some(first)) {
         Ok(now) => now,
-        Err(error) => return ask::complain(&arguments.ask, &error),
+        Err(error) => return admin_client::complain(&arguments.ask, &error),
     };
     let sight = Sight::new(Some(first), &now, Order::default());
     if arguments.ask.json {
@@ -104,7 +104,7 @@ fn print(arguments: &TopArgs, first: &Answer) -> Exit {
     let height = PRINTED.1.max(u16::try_from(sight.nodes.len()).unwrap_or(u16::MAX).saturating_add(12));
     let mut buffer = Buffer::empty(Rect::new(0, 0, PRINTED.0, height));
     Picture { sight: &sight, keys: None }.render(buffer.area, &mut buffer);
-    say(picture::text(&buffer).trim_end());
+    say(render::text(&buffer).trim_end());
     Exit::Ok
 }
 
@@ -188,7 +188,7 @@ fn look(arguments: &TopArgs, last: Option<&Answer>) -> Result<Answer, AskError> 
 /// Rooms and their members: of the first thousand by name.
 fn rooms(arguments: &TopArgs) -> Result<Vec<(String, u64)>, AskError> {
     let path = format!("/api/rooms?limit=1000&namespace={}", http::encoded(&arguments.namespace));
-    let page: Value = ask::get(&arguments.ask, &path)?;
+    let page: Value = admin_client::get(&arguments.ask, &path)?;
     let room = |room: &Value| Some((room["room"].as_str()?.to_owned(), room["sockets"].as_u64()?));
     Ok(page["rooms"].as_array().into_iter().flatten().filter_map(room).collect())
 }

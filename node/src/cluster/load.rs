@@ -6,8 +6,8 @@ use mesh::wire::request::Load;
 
 use crate::{
     api::LoadReport,
-    context::Context,
     metrics::{Counts, Label as _, Path, Source, process},
+    shard::context::Context,
 };
 
 /// This node's own.
@@ -21,7 +21,7 @@ pub(crate) fn load(context: &Context) -> Load {
     }
     let own = Source::ALL.iter().filter(|source| **source != Source::Mesh);
     Load {
-        uptime_s: context.health.uptime(crate::clock::now()).as_secs(),
+        uptime_s: context.health.uptime(crate::util::clock::now()).as_secs(),
         published: own.map(|source| metrics.events_published.of(*source).get()).sum(),
         delivered: metrics.deliveries.get(),
         delivery_times,

@@ -15,9 +15,8 @@ use tokio::{sync::oneshot, time::timeout};
 use super::{Cluster, FIGURES_TIMEOUT, name};
 use crate::{
     api::{PlacementReport, SeatsReport},
-    context::Context,
-    envelope,
-    message::Message,
+    shard::{context::Context, message::Message},
+    util::envelope,
 };
 
 impl Cluster {

@@ -3,17 +3,19 @@
 //! Invariants: the asked node plans for all, from figures of this moment; an order that any figure is missing for is
 //! refused; a node that cannot be told what to do is said to be silent.
 
+pub(crate) mod plan;
+pub(crate) mod run;
+
 use mesh::{
     NodeId,
     wire::request::{Balance, Moving, Request},
 };
 
+use self::plan::{Has, Plan};
 use super::{Cluster, FIGURES_TIMEOUT};
 use crate::{
     api::{BoxFuture, ClusterInfo as _, MemberState, NodeMoves, Rebalance, RebalanceOrder, RebalanceReport},
-    balance::{self, Has, Plan},
-    departure::Urgency,
-    rebalance,
+    state::shutdown::Urgency,
 };
 
 impl Rebalance for Cluster {
@@ -40,7 +42,7 @@ impl Cluster {
             return Err("this node stops: ask another".to_owned());
         }
         let has: Vec<Has> = members.iter().map(|(_, has)| has.clone()).collect();
-        let plan = balance::plan(&has, limit)?;
+        let plan = plan::plan(&has, limit)?;
         let window = u32::try_from(self.context.settings().config.drain.window.as_millis()).unwrap_or(u32::MAX);
         let over_ms = over_ms.unwrap_or(window);
         let begins = |limit: u64| Balance::Begin { target: plan.target, limit, over_ms };
@@ -92,7 +94,7 @@ impl Cluster {
     async fn say(&self, node: NodeId, balance: Balance) -> Option<Moving> {
         let context = &self.context;
         if node == context.node {
-            return Some(rebalance::handle(context, balance));
+            return Some(run::handle(context, balance));
         }
         let mesh = context.mesh.as_ref()?;
         let answer = mesh.request(node, Request::Balance(balance).encode(), FIGURES_TIMEOUT).await.ok()?;

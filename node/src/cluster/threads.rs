@@ -65,7 +65,7 @@ impl Seen {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::{clock, metrics::Metrics};
+    use crate::{metrics::Metrics, util::clock};
 
     #[tokio::test]
     async fn a_thread_that_works_half_of_the_time_is_half_busy() {

@@ -14,12 +14,12 @@ use std::path::Path;
 use std::time::Duration;
 
 use super::admin::read_api_key;
+use super::defaults::ordinal_of;
 use super::secret::{is_world_readable, read_key_file};
-use super::settle::ordinal_of;
 use super::spelling::is_log_filter;
 use super::value::{Setting, quote};
 use super::{Code, Config, Drain, Origin, Problem, Size};
-use crate::{admin_ui, tls::Pair};
+use crate::{extensions::admin_ui, server::tls::Pair};
 
 const MAKE_A_KEY: &str = "make one: head -c 32 /dev/urandom | base64";
 const HOUR: Duration = Duration::from_secs(3600);

@@ -7,8 +7,8 @@ use std::collections::BTreeMap;
 
 use serde_json::{Map, Value, json};
 
+use super::defaults::defaults;
 use super::key::{Line, Shown, lines};
-use super::settle::defaults;
 use super::{Admin, ApiKey, Channel, Config, Facts, KEYS, Loaded, Namespace, Origin, Role, RoomRule};
 
 /// The configuration in force as TOML; with `origin`, each line says where its value came from.

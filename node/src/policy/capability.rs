@@ -9,7 +9,7 @@ use super::{
     Action, USER_ROOM,
     pattern::{Fit, Pattern},
 };
-use crate::envelope::Name;
+use crate::util::envelope::Name;
 
 /// Rooms, and what may be done in them.
 #[derive(Debug, Deserialize)]

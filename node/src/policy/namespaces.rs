@@ -13,8 +13,8 @@ use std::{
 
 use super::pattern::Pattern;
 use crate::{
-    admin_ui,
     config::{Config, Namespace},
+    extensions::admin_ui,
 };
 
 /// One `T` for each `[[namespace]]`.

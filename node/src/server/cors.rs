@@ -6,10 +6,10 @@
 use http::{HeaderMap, HeaderValue, Response, StatusCode, header};
 use http_body_util::Full;
 
-use super::guest::Visit;
+use super::remote_addr::Visit;
 use crate::{
     config::{Origins, canonical_origin},
-    transport::Body,
+    server::transport::Body,
 };
 
 /// Whether a page of `origin` may reach a session. Whoever names none is no page.

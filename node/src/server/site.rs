@@ -8,7 +8,7 @@ use http::{HeaderValue, Method, Request, Response, StatusCode, header};
 use http_body_util::Full;
 
 use super::Query;
-use crate::{context::Context, transport::Body};
+use crate::{server::transport::Body, shard::context::Context};
 
 /// Whether a request's path is the configured one. Clients and proxies add or remove trailing slashes.
 pub(super) fn is_same_path(requested: &str, configured: &str) -> bool {

@@ -6,7 +6,7 @@ use http::{HeaderMap, HeaderName, HeaderValue, Method, Request, Response, Status
 use http_body_util::Full;
 use tokio_tungstenite::tungstenite::handshake::derive_accept_key;
 
-use crate::transport::Body;
+use crate::server::transport::Body;
 
 /// Why an upgrade request is no valid handshake.
 #[derive(Debug, PartialEq, Eq)]

@@ -7,15 +7,16 @@ use anyhow::Context as _;
 use http::HeaderName;
 
 use crate::{
-    admin_ui::{AdminUi, Visits},
     api::Keys,
-    auth::Gate,
-    backend::Backend,
-    builtin::Builtin,
-    handler::Handler,
-    hooks::Hooks,
-    names::Names,
-    settings::Live,
+    extensions::{
+        admin_ui::{AdminUi, Visits},
+        backend::Backend,
+        builtin::Builtin,
+        hooks::Hooks,
+    },
+    shard::handler::Handler,
+    state::{auth::Gate, settings::Live},
+    util::names::Names,
 };
 
 /// See the module.

@@ -14,8 +14,7 @@ use tracing_subscriber::{
 
 use crate::{
     config::{Log, LogFormat},
-    reload::SetFilter,
-    terminal::needs_escape,
+    util::{file_watch::SetFilter, terminal::needs_escape},
 };
 
 /// Writes logs to standard error, for people on a terminal and for machines if asked.

@@ -14,7 +14,7 @@ use mesh::{ClusterKeys, Driver, Mesh, NodeId};
 use tokio::{task::LocalSet, time::sleep};
 use tokio_util::sync::CancellationToken;
 
-use crate::{clock, config::Config, context::Context, peers::Peers};
+use crate::{app::mesh_events::Peers, config::Config, shard::context::Context, util::clock};
 
 /// How often the thread shows that it lives.
 const BEAT: Duration = Duration::from_secs(1);

@@ -9,7 +9,7 @@ use mesh::{
 };
 use persistence::Opened;
 
-use crate::{clock, config::Minority, context::Context, forgotten::Past};
+use crate::{config::Minority, shard::context::Context, state::tombstones::Past, util::clock};
 
 /// The slots of `shard`, with the store attached.
 pub(super) fn restore(context: &Context, opened: &Opened, shard: u8) -> anyhow::Result<Slots> {

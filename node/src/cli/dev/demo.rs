@@ -23,8 +23,7 @@ use tokio::task::JoinSet;
 use super::nodes::{Nodes, Refusal};
 use super::plan::{Plan, secret};
 use super::view::{self, Heard};
-use crate::cli::complain;
-use crate::clock;
+use crate::{cli::complain, util::clock};
 
 /// The header that carries the token of an order.
 const TOKEN: &str = "x-starling-demo";

@@ -131,7 +131,7 @@ impl Nodes {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::clock;
+    use crate::util::clock;
 
     fn serving(count: u16) -> Nodes {
         let nodes = Nodes::new(count);

@@ -15,8 +15,10 @@ use tokio::task::JoinSet;
 
 use super::nodes::{Nodes, Process, State};
 use super::plan::Plan;
-use crate::api::{ClusterReport, LinkReport, LinkState, MemberState, PlacementReport, SeatsReport};
-use crate::cli::http;
+use crate::{
+    api::{ClusterReport, LinkReport, LinkState, MemberState, PlacementReport, SeatsReport},
+    cli::http,
+};
 
 /// Time between two rounds of questions.
 const PERIOD: Duration = Duration::from_millis(250);
@@ -192,7 +194,7 @@ mod tests {
     use super::*;
     use crate::api::MemberReport;
     use crate::cli::DevArgs;
-    use crate::clock;
+    use crate::util::clock;
 
     fn plan() -> Plan {
         Plan::new(DevArgs { nodes: 3, port: 3000, data_dir: "data".into() }).unwrap()

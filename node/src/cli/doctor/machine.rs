@@ -8,9 +8,13 @@ use std::path::Path;
 use std::time::{Duration, UNIX_EPOCH};
 
 use super::Finding;
-use crate::clock;
-use crate::config::{Config, Origin};
-use crate::preflight::{self, Obstacle};
+use crate::{
+    config::{
+        Config, Origin,
+        preflight::{self, Obstacle},
+    },
+    util::clock,
+};
 
 const MIB: u64 = 1 << 20;
 /// Files of a node besides its connections.

@@ -9,10 +9,7 @@ use std::time::Duration;
 
 use super::super::{http, resolve::resolve};
 use super::Finding;
-use crate::bridge;
-use crate::clock;
-use crate::config::Config;
-use crate::tls::Pair;
+use crate::{config::Config, extensions::redis, server::tls::Pair, util::clock};
 
 /// How long a seed may take to answer.
 const SEED_PATIENCE: Duration = Duration::from_secs(1);
@@ -82,7 +79,7 @@ fn expiry(cert: &str, expires: i64, now: u64) -> Finding {
 pub(super) fn redis(config: &Config) -> Option<Finding> {
     const ABOUT: &str = "redis";
     let settings = &config.bridge.redis;
-    let (url, probed) = (settings.url.as_ref()?, bridge::probe(settings)?);
+    let (url, probed) = (settings.url.as_ref()?, redis::probe(settings)?);
     Some(match probed {
         Ok(()) => Finding::ok(ABOUT, format!("{url} answers, and lets the bridge hear")),
         Err(error) => {

@@ -11,9 +11,13 @@ use std::time::Duration;
 use persistence::{Kind, Status};
 
 use super::Finding;
-use crate::clock;
-use crate::config::{Config, StoreKind};
-use crate::preflight::{self, Obstacle};
+use crate::{
+    config::{
+        Config, StoreKind,
+        preflight::{self, Obstacle},
+    },
+    util::clock,
+};
 
 const DIRECTORY: &str = "data directory";
 const STORE: &str = "store";

@@ -13,9 +13,11 @@ use persistence::Record;
 
 use super::Carried;
 use super::offline::Offline;
-use crate::archive::{Header, Line, Totals};
-use crate::clock;
-use crate::forgotten::Forgotten;
+use crate::{
+    cli::archive::{Header, Line, Totals},
+    state::tombstones::Forgotten,
+    util::clock,
+};
 
 pub(super) fn run(dir: &Path, file: Option<&Path>) -> anyhow::Result<Carried> {
     anyhow::ensure!(persistence::holds_store(dir), "there is no store in {}", dir.display());

@@ -14,8 +14,10 @@ use persistence::Record;
 
 use super::offline::Offline;
 use super::{Carried, refuse_if_in_use};
-use crate::archive::{Line, Reading, Records, Totals};
-use crate::terminal::printable;
+use crate::{
+    cli::archive::{Line, Reading, Records, Totals},
+    util::terminal::printable,
+};
 
 /// Messages are handed to the store in groups of about this size.
 const GROUP_BYTES: usize = 256 << 10;

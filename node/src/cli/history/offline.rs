@@ -13,7 +13,7 @@ use bytes::Bytes;
 use persistence::{AppendError, Config, Cursor, Kind, Record, ScanPage, Status, Store};
 
 use super::refuse_if_in_use;
-use crate::clock;
+use crate::util::clock;
 
 const FOREVER: Duration = Duration::from_secs(100 * 365 * 24 * 3600);
 /// About as much of the store as is in memory at a time.

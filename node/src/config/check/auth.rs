@@ -6,10 +6,10 @@ use std::{net::IpAddr, time::Duration};
 
 use super::{Checker, Code, Setting};
 use crate::{
-    auth::Keys,
     config::{Algorithm, KeySet, Url, previous_of},
-    handler::ENGINE_PARAMETERS,
     metrics::Hook,
+    shard::handler::ENGINE_PARAMETERS,
+    state::auth::Keys,
 };
 
 const LIFETIME_MIN: Duration = Duration::from_secs(60);

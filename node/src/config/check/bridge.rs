@@ -3,8 +3,11 @@
 //! Invariants: without an address nothing is checked, since nothing is used; what is in the password file is in no message.
 
 use super::{Checker, Code, quote};
-use crate::config::{BridgeMode, Commands, Config, secret};
-use crate::{http_client::tls, policy::Policy};
+use crate::{
+    config::{BridgeMode, Commands, Config, secret},
+    policy::Policy,
+    util::http_client::tls,
+};
 
 /// Longest prefix of channels in bytes.
 const PREFIX_BYTES_MAX: usize = 64;

@@ -58,7 +58,7 @@ fn what_would_be_misread_is_refused_with_its_cause() {
         let problems = from_file(text).expect_err(text);
         assert!(problems.len() == 1 && problems[0].contains(cause), "{text}: {problems:?}");
     }
-    for filter in ["mesh", "starling::backend", "info,quinn", "quinn=trace", "OFF"] {
+    for filter in ["mesh", "starling::extensions::backend", "info,quinn", "quinn=trace", "OFF"] {
         assert_eq!(config_of(&format!("log.filter = \"{filter}\"")).log.filter, filter);
     }
 }

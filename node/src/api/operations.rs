@@ -1,0 +1,41 @@
+//! `cluster`, `drain` and `rebalance`: for those who operate nodes.
+
+use schemars::JsonSchema;
+use serde::Deserialize;
+
+use super::{
+    ClusterReport, DrainOrder, DrainReport, RebalanceOrder, RebalanceReport, refusal::Refusal, routes::Caller,
+};
+
+/// No parameters.
+#[derive(Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub(super) struct Nothing {}
+
+/// `GET /api/cluster`
+pub(super) async fn cluster(caller: Caller, _: Nothing) -> Result<ClusterReport, Refusal> {
+    Ok(caller.state.cluster.cluster().await)
+}
+
+/// `GET /api/drain`
+pub(super) async fn draining(caller: Caller, _: Nothing) -> Result<DrainReport, Refusal> {
+    Ok(caller.state.stop.draining())
+}
+
+/// `POST /api/drain`
+pub(super) async fn drain(caller: Caller, order: DrainOrder) -> Result<DrainReport, Refusal> {
+    Ok(caller.state.stop.drain(order.now))
+}
+
+/// `GET /api/rebalance`
+pub(super) async fn rebalancing(caller: Caller, _: Nothing) -> Result<RebalanceReport, Refusal> {
+    Ok(caller.state.rebalance.rebalancing().await)
+}
+
+/// `POST /api/rebalance`
+pub(super) async fn rebalance(caller: Caller, order: RebalanceOrder) -> Result<RebalanceReport, Refusal> {
+    if order.limit == Some(0) {
+        return Err(Refusal::bad_request("a limit of 0 moves nothing; leave it out, or ask with dry_run"));
+    }
+    caller.state.rebalance.rebalance(order).await.map_err(Refusal::conflict)
+}

@@ -1,0 +1,135 @@
+//! The configuration of a node that runs, read again when somebody asks for it.
+//!
+//! SIGHUP asks, and so does Kubernetes when it swaps the mounted ConfigMap that the file is in: by one symbolic link, so that
+//! the file is whole. A file that somebody edits in place is left alone until SIGHUP. Where there is no file, or the signal
+//! says that the node's terminal was closed, it is a reason to stop.
+//!
+//! Invariants: a configuration that cannot serve changes nothing; one line of the log says what changed and what waits for a
+//! restart, or why nothing did.
+
+use std::{
+    fs,
+    io::{IsTerminal, stderr},
+    path::{Path, PathBuf},
+    sync::Arc,
+    time::Duration,
+};
+
+use tokio::{signal::unix::Signal, time::sleep};
+
+use crate::{
+    config::{Problem, Sources, changes, load, preflight, renew},
+    metrics::ReloadResult,
+    shard::context::Context,
+    state::settings::Settings,
+    util::{clock, file_watch::LOOK_EVERY},
+};
+
+/// Sets the filter of the log; an error is a sentence that says why it cannot be.
+pub(crate) type SetFilter = std::rc::Rc<dyn Fn(&str) -> Result<(), String>>;
+
+/// See the module.
+pub(crate) struct Configuration {
+    sources: Option<Sources>,
+    set_filter: SetFilter,
+    /// What the store was opened to keep.
+    kept: Duration,
+}
+
+/// What reading again came to.
+#[derive(Debug, PartialEq)]
+struct Renewed {
+    changed: Vec<String>,
+    needs_restart: Vec<String>,
+}
+
+impl Configuration {
+    /// That of a node that just started. Without a file there is nothing to read again.
+    pub(crate) fn new(context: &Context, sources: Option<Sources>, set_filter: SetFilter) -> Configuration {
+        let sources = sources.filter(|sources| sources.file.is_some());
+        Configuration { sources, set_filter, kept: context.settings().policy.longest_ttl() }
+    }
+
+    /// Reads it again whenever somebody asks, for as long as the node lives.
+    pub(crate) async fn follow(&self, context: &Context, mut hangup: Signal) {
+        let in_terminal = stderr().is_terminal();
+        self.note(context, true);
+        let mut mounted = self.mounted();
+        loop {
+            let why = tokio::select! {
+                _ = hangup.recv() => "SIGHUP",
+                () = sleep(LOOK_EVERY) => {
+                    let now = self.mounted();
+                    if now == mounted {
+                        continue;
+                    }
+                    mounted = now;
+                    "another ConfigMap"
+                }
+            };
+            let Some(sources) = self.sources.as_ref().filter(|_| !in_terminal || stderr().is_terminal()) else {
+                context.departure.press(why);
+                continue;
+            };
+            let renewed = self.renew(context, sources);
+            self.note(context, renewed.is_ok());
+            let reloads = &context.metrics.config_reloads;
+            match renewed {
+                Ok(Renewed { changed, needs_restart }) => {
+                    reloads.of(ReloadResult::Replaced).inc();
+                    let (changed, needs_restart) = (words(&changed), words(&needs_restart));
+                    tracing::info!(why, %changed, %needs_restart, "the configuration was read again");
+                }
+                Err(errors) => {
+                    reloads.of(ReloadResult::Refused).inc();
+                    let errors = errors.join("; ");
+                    tracing::error!(why, %errors, "the configuration cannot be taken over; the old goes on");
+                }
+            }
+        }
+    }
+
+    fn renew(&self, context: &Context, sources: &Sources) -> Result<Renewed, Vec<String>> {
+        let found = load(&sources.again()).map_err(|problems| said(&problems))?;
+        let before = context.settings().clone();
+        let config = renew(&before.config, &found).map_err(|problems| said(&problems))?;
+        // What can still fail comes first.
+        preflight::descriptors(&config, &found.origins).map_err(|why| vec![why.to_string()])?;
+        context.api_keys.set_files(&config.admin.keys).map_err(|why| vec![format!("admin.keys: {why}")])?;
+        if config.log.filter != before.config.log.filter {
+            (self.set_filter)(&config.log.filter).map_err(|why| vec![why])?;
+        }
+        let changed = changes(&before.config, &config);
+        let mut needs_restart = changes(&config, &found.config);
+        context.gate.renew(&config);
+        context.addresses.set_limits(&config.limits);
+        let mut settings = Settings::new(config);
+        settings.policy.succeed(&before.policy);
+        if settings.policy.longest_ttl() > self.kept {
+            needs_restart.push(format!("a store that keeps history for longer than {} s", self.kept.as_secs()));
+        }
+        context.live.store(Arc::new(settings));
+        Ok(Renewed { changed, needs_restart })
+    }
+
+    /// What the link points to that Kubernetes swaps, if the file is mounted by it.
+    fn mounted(&self) -> Option<PathBuf> {
+        let file = self.sources.as_ref()?.file.as_ref()?;
+        fs::read_link(Path::new(&file.name).parent()?.join("..data")).ok()
+    }
+
+    fn note(&self, context: &Context, good: bool) {
+        let metrics = &context.metrics;
+        metrics.config_last_reload_successful.set(i64::from(good));
+        let now = i64::try_from(clock::wall_ms() / 1_000).unwrap_or(i64::MAX);
+        metrics.config_last_reload_timestamp_seconds.set(now);
+    }
+}
+
+fn words(changes: &[String]) -> String {
+    if changes.is_empty() { "nothing".to_owned() } else { changes.join(", ") }
+}
+
+fn said(problems: &[Problem]) -> Vec<String> {
+    problems.iter().filter(|problem| !problem.code.is_warning()).map(ToString::to_string).collect()
+}

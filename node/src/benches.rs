@@ -1,0 +1,67 @@
+//! The hot path's calls whose instructions `cargo xtask instructions` counts and which `cargo xtask micro` times.
+
+use std::io::{ErrorKind, Read as _};
+
+use bytes::Bytes;
+use mesh::room::RoomKey;
+
+use crate::{
+    shard::{
+        outbox::{Outbox, Progress},
+        room::{Form, Rooms, Saying, StreamId},
+        tcp::Tcp,
+    },
+    util::conn_key::ConnKey,
+};
+
+const OUTBOXES: u32 = 100;
+
+fn fan_out_to_a_hundred() -> impl FnMut() {
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_io().build().unwrap();
+    // One connection stands for all: what the kernel does is not counted, but it is timed.
+    let (tcp, far) = runtime.block_on(async { Tcp::pair() }).unwrap();
+    let mut far = far.into_std().unwrap();
+    let mut rooms = Rooms::new(1 << 20);
+    let room = rooms.find_or_create(&RoomKey::new("/", "lobby"));
+    for index in 0..OUTBOXES {
+        rooms.get_mut(room).unwrap().insert(ConnKey { index, serial: 0 }, Form::default());
+    }
+    let stream = StreamId { room, form: Form::default() };
+    let mut outboxes: Vec<Outbox> = (0..OUTBOXES).map(|_| Outbox::default()).collect();
+    let (payload, mut scratch) = (Bytes::from_static(&[b'x'; 128]), vec![0; 1 << 16]);
+    move || {
+        let _alive = &runtime;
+        rooms.append(room, &payload, Saying::default(), |_| Bytes::new()).unwrap();
+        rooms.next_behind();
+        let (log, _) = rooms.lend(stream).unwrap();
+        while let Some((member, given)) = rooms.next_member(stream, log.end()) {
+            let bytes = log.get(given..log.end()).unwrap();
+            let outbox = &mut outboxes[usize::try_from(member.index).unwrap()];
+            assert_eq!(outbox.write_turn(&tcp, stream, given, bytes), (Progress::Done, false));
+        }
+        rooms.give_back(stream, log, 0, true);
+        rooms.served(stream);
+        while !matches!(far.read(&mut scratch), Err(error) if error.kind() == ErrorKind::WouldBlock) {}
+    }
+}
+
+/// Makes the call as often as `COUNTED_CALLS` says.
+fn repeat(mut call: impl FnMut()) {
+    (0..std::env::var("COUNTED_CALLS").ok().and_then(|calls| calls.parse().ok()).unwrap_or(1)).for_each(|_| call());
+}
+
+#[test]
+fn one_frame_goes_to_a_hundred_outboxes() {
+    repeat(fan_out_to_a_hundred());
+}
+
+#[divan::bench(name = "fan_out_to_a_hundred")]
+fn time_fan_out_to_a_hundred(bencher: divan::Bencher<'_, '_>) {
+    bencher.bench_local(fan_out_to_a_hundred());
+}
+
+#[test]
+#[ignore = "a measurement: `cargo xtask micro`"]
+fn timed() {
+    divan::Divan::default().sample_count(1_000).run_benches();
+}

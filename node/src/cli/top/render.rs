@@ -1,0 +1,324 @@
+//! The picture of `top`: a pure function of what is seen, made for 80 columns and 24 lines.
+//!
+//! Invariants: what matters most is on top, and what does not fit is left out from the bottom; colour says nothing that words
+//! do not.
+
+use ratatui::{
+    buffer::Buffer,
+    layout::{Constraint, Layout, Rect},
+    style::{Color, Modifier, Style},
+    text::{Line, Span},
+    widgets::{Paragraph, Row as Cells, Table, Widget},
+};
+
+use super::snapshot::{Order, Row, Sight, whole};
+use crate::api::LinkState;
+
+/// See the module.
+#[derive(Clone, Copy)]
+pub(super) struct Picture<'a> {
+    pub(super) sight: &'a Sight,
+    /// Shows what keys do, and whether the picture is held; `None` where there is no keyboard.
+    pub(super) keys: Option<bool>,
+}
+
+const TITLE: Style = Style::new().add_modifier(Modifier::BOLD);
+const QUIET: Style = Style::new().add_modifier(Modifier::DIM);
+const GOOD: Style = Style::new().fg(Color::Green).add_modifier(Modifier::BOLD);
+const BAD: Style = Style::new().fg(Color::Red).add_modifier(Modifier::BOLD);
+/// Lines that complaints may take.
+const COMPLAINTS_MAX: usize = 4;
+/// Columns of the rooms. In a wide window figures stay beside what they belong to.
+const ROOMS_MAX: u16 = 56;
+
+impl Widget for Picture<'_> {
+    fn render(self, area: Rect, buffer: &mut Buffer) {
+        let verdict = verdict(self.sight);
+        let height = |lines: usize| u16::try_from(lines).unwrap_or(u16::MAX);
+        let parts = [
+            Constraint::Length(1),
+            Constraint::Length(height(verdict.len())),
+            Constraint::Length(1),
+            Constraint::Length(height(self.sight.nodes.len() + 1)),
+            Constraint::Length(1),
+            Constraint::Min(0),
+            Constraint::Length(u16::from(self.keys.is_some())),
+        ];
+        let [summary, state, _, nodes, _, rest, keys] = Layout::vertical(parts).areas(area);
+        Paragraph::new(total(self.sight)).render(summary, buffer);
+        Paragraph::new(verdict).render(state, buffer);
+        node_table(&self.sight.nodes, area.width).render(nodes, buffer);
+        let [rooms, _, slots] =
+            Layout::horizontal([Constraint::Max(ROOMS_MAX), Constraint::Length(2), Constraint::Length(42)]).areas(rest);
+        room_table(self.sight).render(rooms, buffer);
+        slot_table(&self.sight.nodes).render(slots, buffer);
+        if let Some(held) = self.keys {
+            Paragraph::new(key_line(self.sight.order, held)).render(keys, buffer);
+        }
+    }
+}
+
+/// The picture as lines of text.
+pub(super) fn text(buffer: &Buffer) -> String {
+    let width = usize::from(buffer.area.width).max(1);
+    let line = |cells: &[ratatui::buffer::Cell]| {
+        let line: String = cells.iter().map(ratatui::buffer::Cell::symbol).collect();
+        format!("{}\n", line.trim_end())
+    };
+    buffer.content.chunks(width).map(line).collect()
+}
+
+fn total(sight: &Sight) -> Line<'static> {
+    let total = &sight.total;
+    let nodes = u64::try_from(sight.nodes.len()).unwrap_or(u64::MAX);
+    let mut figures = format!(
+        "   {}   in {}/s   out {}/s",
+        counted(total.connections, "connection"),
+        rate(total.published_per_second),
+        rate(total.delivered_per_second),
+    );
+    if total.delivered_within_ms.is_some() {
+        figures.push_str(&format!("   99 % delivered within {}", time(total.delivered_within_ms)));
+    }
+    Line::from(vec![Span::styled(counted(nodes, "node"), TITLE), figures.into()])
+}
+
+fn verdict(sight: &Sight) -> Vec<Line<'static>> {
+    if sight.complaints.is_empty() {
+        let safe = if sight.safe_to_lose_one { "safe to lose a node" } else { "not safe to lose a node" };
+        return vec![Line::from(vec![Span::styled("HEALTHY", GOOD), format!("   {safe}").into()])];
+    }
+    let more = sight.complaints.len().saturating_sub(COMPLAINTS_MAX);
+    let mut lines: Vec<Line<'_>> = Vec::new();
+    for complaint in sight.complaints.iter().take(COMPLAINTS_MAX) {
+        let word = if lines.is_empty() { "DEGRADED" } else { "        " };
+        lines.push(Line::from(vec![Span::styled(word, BAD), format!("   {complaint}").into()]));
+    }
+    if let (Some(last), 1..) = (lines.last_mut(), more) {
+        last.push_span(format!("; and {more} more"));
+    }
+    lines
+}
+
+/// Columns that do not fit into `width` are left out from the right.
+fn node_table(nodes: &[Row], width: u16) -> Table<'static> {
+    let header = ["NODE", "STATE", "CONNS", "IN/s", "OUT/s", "P99", "LAG", "CPU", "MEM", "FILES", "LINK", "UP"];
+    let longest = nodes.iter().map(|row| Span::raw(&row.node).width()).max().unwrap_or(0).max(header[0].len());
+    let widths = [longest, 8, 6, 5, 5, 5, 4, 4, 4, 5, 6, 3].map(|width| u16::try_from(width).unwrap_or(u16::MAX));
+    let ends = widths.iter().scan(0_u16, |end, width| {
+        *end = end.saturating_add(*width).saturating_add(1);
+        Some(*end)
+    });
+    let fitting = ends.take_while(|end| *end <= width.saturating_add(1)).count().max(1);
+    let rows = nodes.iter().map(|row| {
+        let well = row.is_well && row.link.as_ref().is_none_or(|link| link.state == LinkState::Up);
+        Cells::new(cells(row).into_iter().take(fitting)).style(if well { Style::new() } else { BAD })
+    });
+    // Names to the left, figures to the right.
+    let title = |(column, name): (usize, &str)| {
+        let title = Line::from(name.to_owned());
+        if column < 2 { title } else { title.right_aligned() }
+    };
+    let header = header.into_iter().enumerate().map(title).take(fitting);
+    Table::new(rows, widths.into_iter().take(fitting)).header(Cells::new(header).style(TITLE))
+}
+
+fn cells(row: &Row) -> Vec<Line<'static>> {
+    let percent = |share: Option<u64>| share.map_or_else(unknown, |share| format!("{share}%"));
+    let count = |count: Option<u64>| count.map_or_else(unknown, short);
+    let link = row.link.as_ref().map_or_else(
+        || "-".to_owned(),
+        |link| match link.state {
+            LinkState::Up => micros(link.rtt_us),
+            LinkState::Connecting | LinkState::Down => "down".to_owned(),
+        },
+    );
+    vec![
+        row.node.clone().into(),
+        row.state.into(),
+        Line::from(count(row.connections)).right_aligned(),
+        Line::from(rate(row.published_per_second)).right_aligned(),
+        Line::from(rate(row.delivered_per_second)).right_aligned(),
+        Line::from(time(row.delivered_within_ms)).right_aligned(),
+        Line::from(count(row.lagging)).right_aligned(),
+        Line::from(percent(row.cpu_percent)).right_aligned(),
+        Line::from(row.memory_bytes.map_or_else(unknown, bytes)).right_aligned(),
+        Line::from(percent(row.files_percent)).right_aligned(),
+        Line::from(link).right_aligned(),
+        Line::from(row.uptime_s.map_or_else(unknown, uptime)).right_aligned(),
+    ]
+}
+
+fn room_table(sight: &Sight) -> Table<'static> {
+    let rows = sight
+        .rooms
+        .iter()
+        .map(|(room, members)| Cells::new([Line::from(room.clone()), Line::from(short(*members)).right_aligned()]));
+    let title = [Line::from(format!("LARGEST ROOMS OF {}", sight.namespace)), Line::from("MEMBERS").right_aligned()];
+    Table::new(rows, [Constraint::Fill(1), Constraint::Length(7)]).header(Cells::new(title).style(TITLE))
+}
+
+fn slot_table(nodes: &[Row]) -> Table<'static> {
+    let rows = nodes.iter().map(|row| {
+        let slots = row.slots.map(|open| [open.owned, open.replica, open.syncing, open.single_copy]);
+        let slots = slots.map_or_else(|| [(); 4].map(|()| unknown()), |slots| slots.map(|count| count.to_string()));
+        let single = row.slots.is_some_and(|open| open.single_copy > 0) && nodes.len() > 2;
+        let cells = [row.node.clone().into()].into_iter().chain(slots.map(|slots| Line::from(slots).right_aligned()));
+        Cells::new(cells).style(if single { BAD } else { Style::new() })
+    });
+    let titles = ["OWNS", "COPIES", "SYNC", "AT RISK"].map(|title| Line::from(title).right_aligned());
+    let header = [Line::from("SLOTS IN USE")].into_iter().chain(titles);
+    let widths = [Constraint::Fill(1), Constraint::Length(5), Constraint::Length(6), Constraint::Length(5)];
+    let widths = widths.into_iter().chain([Constraint::Length(7)]);
+    Table::new(rows, widths).header(Cells::new(header).style(TITLE))
+}
+
+fn key_line(order: Order, held: bool) -> Line<'static> {
+    let order = match order {
+        Order::Node => "name",
+        Order::Connections => "connections",
+        Order::Deliveries => "deliveries",
+    };
+    let held = if held { "go on" } else { "hold" };
+    Line::styled(format!("q leave   s sorted by {order}   space {held}"), QUIET)
+}
+
+/// So many of something.
+fn counted(number: u64, what: &str) -> String {
+    format!("{} {what}{}", short(number), if number == 1 { "" } else { "s" })
+}
+
+fn unknown() -> String {
+    "?".to_owned()
+}
+
+/// A number in five characters at most.
+fn short(number: u64) -> String {
+    match number {
+        0..10_000 => number.to_string(),
+        10_000..1_000_000 => format!("{}k", number / 1_000),
+        1_000_000..10_000_000 => format!("{}.{}M", number / 1_000_000, number / 100_000 % 10),
+        _ => format!("{}M", number / 1_000_000),
+    }
+}
+
+fn rate(rate: Option<f64>) -> String {
+    rate.map_or_else(unknown, |rate| short(whole(rate)))
+}
+
+fn time(bound_ms: Option<u64>) -> String {
+    match bound_ms {
+        None => "-".to_owned(),
+        Some(u64::MAX) => ">2s".to_owned(),
+        Some(ms @ 0..1_000) => format!("{ms}ms"),
+        Some(ms) => format!("{}s", ms / 1_000),
+    }
+}
+
+fn micros(micros: u64) -> String {
+    if micros < 10_000 {
+        format!("{}.{}ms", micros / 1_000, micros / 100 % 10)
+    } else {
+        format!("{}ms", micros / 1_000)
+    }
+}
+
+fn bytes(bytes: u64) -> String {
+    match bytes >> 20 {
+        mib @ 0..1_000 => format!("{mib}M"),
+        mib => format!("{}G", mib >> 10),
+    }
+}
+
+fn uptime(seconds: u64) -> String {
+    match seconds {
+        0..100 => format!("{seconds}s"),
+        100..6_000 => format!("{}m", seconds / 60),
+        6_000..172_800 => format!("{}h", seconds / 3_600),
+        _ => format!("{}d", seconds / 86_400),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use ratatui::{Terminal, backend::TestBackend};
+
+    use super::*;
+    use crate::{api::MemberState, cli::top::snapshot::tests::answer, util::clock};
+
+    fn drawn(sight: &Sight, keys: Option<bool>, (width, height): (u16, u16)) -> String {
+        let mut terminal = Terminal::new(TestBackend::new(width, height)).unwrap();
+        terminal.draw(|frame| frame.render_widget(Picture { sight, keys }, frame.area())).unwrap();
+        text(terminal.backend().buffer())
+    }
+
+    #[test]
+    fn a_healthy_cluster_fits_an_old_terminal() {
+        let start = clock::now();
+        let sight = Sight::new(Some(&answer(start, 1)), &answer(start, 2), Order::Node);
+        let picture = drawn(&sight, Some(false), (80, 16));
+        let lines: Vec<&str> = picture.lines().collect();
+        assert_eq!(lines[0], "3 nodes   38k connections   in 120/s   out 264k/s   99 % delivered within 1ms");
+        assert_eq!(lines[1], "HEALTHY   safe to lose a node");
+        let row: Vec<&str> = lines[4].split_whitespace().collect();
+        assert_eq!(row, ["starling-0", "alive", "6412", "40", "44k", "1ms", "0", "41%", "512M", "32%", "-", "25h"]);
+        let below: Vec<&str> = lines[9].split_whitespace().collect();
+        assert_eq!(below, ["lobby", "1204", "starling-0", "12", "10", "0", "0"]);
+        assert_eq!(lines[15], "q leave   s sorted by name   space hold");
+    }
+
+    #[test]
+    fn what_is_wrong_is_said_first_and_what_is_unknown_is_no_number() {
+        let start = clock::now();
+        let mut now = answer(start, 2);
+        now.report.members[2].state = MemberState::Suspect;
+        (now.report.members[2].load, now.report.members[2].connections) = (None, None);
+        now.report.links[1].state = LinkState::Down;
+        let sight = Sight::new(Some(&answer(start, 1)), &now, Order::Node);
+        let picture = drawn(&sight, None, (80, 24));
+        let lines: Vec<&str> = picture.lines().collect();
+        assert_eq!(lines[1], "DEGRADED   starling-2 is suspect");
+        assert_eq!(lines[2], "           the link to starling-2 is down");
+        let row = lines.iter().find(|line| line.starts_with("starling-2")).unwrap();
+        assert_eq!(
+            row.split_whitespace().collect::<Vec<_>>(),
+            ["starling-2", "suspect", "?", "?", "?", "-", "?", "?", "?", "?", "down", "?"]
+        );
+    }
+
+    #[test]
+    fn in_a_wide_window_figures_stay_beside_what_they_belong_to() {
+        let sight = Sight::new(None, &answer(clock::now(), 0), Order::Node);
+        let picture = drawn(&sight, Some(false), (200, 30));
+        let lines: Vec<&str> = picture.lines().collect();
+        assert!(lines[3].starts_with("NODE       STATE     CONNS"), "{}", lines[3]);
+        assert!(lines.iter().all(|line| line.len() <= 100), "{picture}");
+        // Nothing was delivered yet.
+        assert_eq!(lines[0], "3 nodes   38k connections   in ?/s   out ?/s");
+    }
+
+    #[test]
+    fn in_a_narrow_window_names_stay_and_the_last_columns_go() {
+        let sight = Sight::new(None, &answer(clock::now(), 0), Order::Node);
+        let picture = drawn(&sight, Some(false), (40, 30));
+        let lines: Vec<&str> = picture.lines().collect();
+        assert_eq!(lines[3], "NODE       STATE     CONNS  IN/s OUT/s");
+        assert_eq!(lines[4].split_whitespace().collect::<Vec<_>>(), ["starling-0", "alive", "6412", "?", "?"]);
+    }
+
+    #[test]
+    fn a_window_of_any_size_is_drawn() {
+        let sight = Sight::new(None, &answer(clock::now(), 0), Order::Node);
+        for size in [(1, 1), (10, 3), (80, 5), (300, 100)] {
+            drawn(&sight, Some(true), size);
+        }
+    }
+
+    #[test]
+    fn numbers_stay_short() {
+        assert_eq!([9_999, 10_000, 999_999, 1_250_000, 31_000_000].map(short), ["9999", "10k", "999k", "1.2M", "31M"]);
+        assert_eq!([99, 100, 7_200, 900_000].map(uptime), ["99s", "1m", "2h", "10d"]);
+        assert_eq!([700 << 20, 3 << 30].map(bytes), ["700M", "3G"]);
+        assert_eq!([420, 12_345].map(micros), ["0.4ms", "12ms"]);
+    }
+}

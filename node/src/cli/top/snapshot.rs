@@ -1,0 +1,313 @@
+//! What `top` shows: rates and shares from two answers of a node, and what is wrong.
+//!
+//! Invariants: pure; what a node did not tell, or what takes two answers and has one, is `None`, never zero; a counter that fell
+//! belongs to a node that started anew, and counts from there.
+
+use std::time::Instant;
+
+use serde::Serialize;
+
+use crate::{
+    api::{ClusterReport, LinkState, LoadReport, MemberReport, OpenReport},
+    cli::status,
+    metrics::BOUNDS_MS,
+};
+
+/// What a node answered.
+#[derive(Clone, Debug)]
+pub(super) struct Answer {
+    pub(super) at: Instant,
+    /// It is ready to serve clients.
+    pub(super) ready: bool,
+    pub(super) report: ClusterReport,
+    pub(super) namespace: String,
+    /// Rooms of that namespace and their members, asked at another time.
+    pub(super) rooms: Vec<(String, u64)>,
+    pub(super) rooms_at: Instant,
+}
+
+/// What nodes are sorted by.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize)]
+#[serde(rename_all = "lowercase")]
+pub(super) enum Order {
+    /// Their numbers.
+    #[default]
+    Node,
+    /// The most connections first.
+    Connections,
+    /// The most deliveries first.
+    Deliveries,
+}
+
+/// See the module.
+#[derive(Debug, Serialize)]
+pub(super) struct Sight {
+    pub(super) nodes: Vec<Row>,
+    pub(super) total: Total,
+    /// The largest first.
+    pub(super) rooms: Vec<(String, u64)>,
+    pub(super) namespace: String,
+    pub(super) safe_to_lose_one: bool,
+    pub(super) complaints: Vec<String>,
+    pub(super) order: Order,
+}
+
+/// All nodes together, as far as they answered.
+#[derive(Debug, Default, Serialize)]
+pub(super) struct Total {
+    pub(super) connections: u64,
+    pub(super) published_per_second: Option<f64>,
+    pub(super) delivered_per_second: Option<f64>,
+    /// 99 of 100 turns delivered within so many milliseconds.
+    pub(super) delivered_within_ms: Option<u64>,
+}
+
+/// One node.
+#[derive(Debug, Serialize)]
+pub(super) struct Row {
+    pub(super) node: String,
+    pub(super) state: &'static str,
+    pub(super) is_well: bool,
+    pub(super) connections: Option<u64>,
+    pub(super) published_per_second: Option<f64>,
+    pub(super) delivered_per_second: Option<f64>,
+    pub(super) delivered_within_ms: Option<u64>,
+    pub(super) lagging: Option<u64>,
+    /// Of one core, in percent.
+    pub(super) cpu_percent: Option<u64>,
+    pub(super) memory_bytes: Option<u64>,
+    /// Of the files it may open, in percent.
+    pub(super) files_percent: Option<u64>,
+    pub(super) uptime_s: Option<u64>,
+    /// From the asked node; `None` = it is that node.
+    pub(super) link: Option<Link>,
+    pub(super) slots: Option<OpenReport>,
+}
+
+#[derive(Debug, Serialize)]
+pub(super) struct Link {
+    pub(super) state: LinkState,
+    pub(super) rtt_us: u64,
+}
+
+impl Order {
+    pub(super) fn next(self) -> Order {
+        match self {
+            Order::Node => Order::Connections,
+            Order::Connections => Order::Deliveries,
+            Order::Deliveries => Order::Node,
+        }
+    }
+}
+
+/// What happened at a node between two answers.
+struct Change {
+    seconds: f64,
+    load: LoadReport,
+}
+
+impl Sight {
+    /// What can be said after `before`, and of the first answer without it.
+    pub(super) fn new(before: Option<&Answer>, now: &Answer, order: Order) -> Sight {
+        let report = &now.report;
+        let changes: Vec<_> = report.members.iter().map(|member| change(before, now, member)).collect();
+        let mut nodes: Vec<Row> =
+            report.members.iter().zip(&changes).map(|(member, change)| row(report, member, change.as_ref())).collect();
+        match order {
+            Order::Node => {}
+            Order::Connections => nodes.sort_by_key(|row| std::cmp::Reverse(row.connections)),
+            Order::Deliveries => {
+                let rate = |row: &Row| row.delivered_per_second.unwrap_or(-1.0);
+                nodes.sort_by(|a, b| rate(b).total_cmp(&rate(a)));
+            }
+        }
+        let sum = |rate: fn(&Row) -> Option<f64>| {
+            let rates: Vec<f64> = nodes.iter().filter_map(rate).collect();
+            (!rates.is_empty()).then(|| rates.iter().sum())
+        };
+        let mut times = [0; BOUNDS_MS.len() + 1];
+        for change in changes.iter().flatten() {
+            times.iter_mut().zip(change.load.delivery_times).for_each(|(sum, count)| *sum += count);
+        }
+        let total = Total {
+            connections: nodes.iter().filter_map(|row| row.connections).sum(),
+            published_per_second: sum(|row| row.published_per_second),
+            delivered_per_second: sum(|row| row.delivered_per_second),
+            delivered_within_ms: within(&times),
+        };
+        let mut rooms = now.rooms.clone();
+        rooms.sort_by(|(a, small), (b, large)| large.cmp(small).then_with(|| a.cmp(b)));
+        Sight {
+            nodes,
+            total,
+            rooms,
+            namespace: now.namespace.clone(),
+            safe_to_lose_one: report.safe_to_lose_one,
+            complaints: status::complaints(now.ready, report),
+            order,
+        }
+    }
+}
+
+fn change(before: Option<&Answer>, now: &Answer, member: &MemberReport) -> Option<Change> {
+    let (load, before) = (member.load?, before?);
+    let seconds = now.at.saturating_duration_since(before.at).as_secs_f64();
+    let same = before.report.members.iter().find(|old| old.node == member.node)?;
+    // Another life counts from zero.
+    let old = if same.generation == member.generation { same.load? } else { LoadReport::default() };
+    let since = |now: u64, old: u64| now.saturating_sub(old);
+    let mut delivery_times = load.delivery_times;
+    delivery_times.iter_mut().zip(old.delivery_times).for_each(|(count, old)| *count = since(*count, old));
+    let load = LoadReport {
+        published: since(load.published, old.published),
+        delivered: since(load.delivered, old.delivered),
+        cpu_ms: since(load.cpu_ms, old.cpu_ms),
+        delivery_times,
+        ..load
+    };
+    (seconds > 0.0).then_some(Change { seconds, load })
+}
+
+fn row(report: &ClusterReport, member: &MemberReport, change: Option<&Change>) -> Row {
+    let load = member.load;
+    let rate = |count: fn(&LoadReport) -> u64| change.map(|change| float(count(&change.load)) / change.seconds);
+    let link = report.links.iter().find(|link| link.node == member.node);
+    Row {
+        node: member.node.clone(),
+        state: member.condition(),
+        is_well: member.is_well(),
+        connections: member.connections,
+        published_per_second: rate(|load| load.published),
+        delivered_per_second: rate(|load| load.delivered),
+        delivered_within_ms: change.and_then(|change| within(&change.load.delivery_times)),
+        lagging: load.map(|load| load.lagging),
+        cpu_percent: rate(|load| load.cpu_ms / 10).map(whole),
+        memory_bytes: load.map(|load| load.memory_bytes),
+        files_percent: load.and_then(|load| load.files.saturating_mul(100).checked_div(load.files_max)),
+        uptime_s: load.map(|load| load.uptime_s),
+        link: link.map(|link| Link { state: link.state, rtt_us: link.rtt_us }),
+        slots: member.open,
+    }
+}
+
+/// The bound that 99 of 100 are within; `u64::MAX` beyond the last one, `None` if there are none.
+fn within(counts: &[u64]) -> Option<u64> {
+    let all: u64 = counts.iter().sum();
+    let mut seen = 0;
+    let bucket = counts.iter().position(|count| {
+        seen += count;
+        seen > 0 && seen * 100 >= all * 99
+    })?;
+    Some(BOUNDS_MS.get(bucket).copied().unwrap_or(u64::MAX))
+}
+
+#[expect(clippy::cast_precision_loss, reason = "what happens in a second is far below 2^53")]
+fn float(number: u64) -> f64 {
+    number as f64
+}
+
+/// Rounded; a rate is never negative.
+#[expect(clippy::cast_possible_truncation, clippy::cast_sign_loss, reason = "what does not fit is cut to what does")]
+pub(super) fn whole(number: f64) -> u64 {
+    number.round() as u64
+}
+
+#[cfg(test)]
+pub(super) mod tests {
+    use std::time::Duration;
+
+    use super::*;
+    use crate::{
+        api::{LinkReport, MemberState},
+        util::clock,
+    };
+
+    /// Three nodes, `seconds` after the first look.
+    pub(in crate::cli::top) fn answer(start: Instant, seconds: u64) -> Answer {
+        let member = |ordinal: u16| {
+            let (number, mut delivery_times) = (u64::from(ordinal), [0; 13]);
+            (delivery_times[0], delivery_times[4]) = (100 * seconds, seconds);
+            let load = LoadReport {
+                uptime_s: 90_000 + seconds,
+                published: 500 + 40 * seconds,
+                delivered: 1_000 + (number + 1) * 44_000 * seconds,
+                delivery_times,
+                lagging: number,
+                cpu_ms: 410 * seconds,
+                memory_bytes: 512 << 20,
+                files: 6_412,
+                files_max: 20_000,
+            };
+            MemberReport {
+                node: format!("starling-{ordinal}"),
+                ordinal,
+                generation: 1,
+                state: MemberState::Alive,
+                left: false,
+                connections: Some(6_412 * (number + 1)),
+                slots: 1_365,
+                address: None,
+                version: None,
+                open: Some(OpenReport { owned: 12, replica: 10, syncing: 0, witness: 11, single_copy: 0 }),
+                load: Some(load),
+            }
+        };
+        let link = |ordinal: u16| LinkReport { node: format!("starling-{ordinal}"), rtt_us: 420, state: LinkState::Up };
+        let report = ClusterReport {
+            members: (0..3).map(member).collect(),
+            links: vec![link(1), link(2)],
+            copies: 2,
+            ..ClusterReport::default()
+        };
+        let rooms = [("b", 3), ("lobby", 1_204), ("a", 3)].map(|(room, members)| (room.to_owned(), members)).to_vec();
+        let at = start + Duration::from_secs(seconds);
+        Answer { at, ready: true, report: report.judge(), namespace: "/".to_owned(), rooms, rooms_at: at }
+    }
+
+    #[test]
+    fn rates_come_from_two_answers_and_are_unknown_after_one() {
+        let start = clock::now();
+        let (first, second) = (answer(start, 0), answer(start, 2));
+        let alone = Sight::new(None, &first, Order::Node);
+        assert_eq!((alone.total.connections, alone.total.delivered_per_second), (38_472, None));
+        assert_eq!(alone.nodes[0].cpu_percent, None);
+        let sight = Sight::new(Some(&first), &second, Order::Deliveries);
+        let rates: Vec<_> = sight.nodes.iter().map(|row| (&*row.node, row.delivered_per_second.map(whole))).collect();
+        assert_eq!(rates, [("starling-2", Some(132_000)), ("starling-1", Some(88_000)), ("starling-0", Some(44_000))]);
+        assert_eq!(
+            (sight.total.delivered_per_second.map(whole), sight.total.delivered_within_ms),
+            (Some(264_000), Some(1))
+        );
+        assert_eq!((sight.nodes[0].cpu_percent, sight.nodes[0].files_percent), (Some(41), Some(32)));
+        assert_eq!(sight.rooms.iter().map(|(room, _)| &**room).collect::<Vec<_>>(), ["lobby", "a", "b"]);
+        assert_eq!(sight.complaints, Vec::<String>::new());
+    }
+
+    #[test]
+    fn a_node_that_started_anew_counts_from_there_and_a_silent_one_says_nothing() {
+        let start = clock::now();
+        let (first, mut second) = (answer(start, 10), answer(start, 11));
+        second.report.members[1].generation = 2;
+        second.report.members[1].load = Some(LoadReport { delivered: 7, ..LoadReport::default() });
+        (second.report.members[2].load, second.report.members[2].connections) = (None, None);
+        let sight = Sight::new(Some(&first), &second, Order::Connections);
+        assert_eq!(
+            sight.nodes.iter().map(|row| &*row.node).collect::<Vec<_>>(),
+            ["starling-1", "starling-0", "starling-2"]
+        );
+        assert_eq!(sight.nodes[0].delivered_per_second.map(whole), Some(7));
+        assert_eq!((sight.nodes[2].delivered_per_second, sight.nodes[2].lagging), (None, None));
+    }
+
+    #[test]
+    fn ninety_nine_of_a_hundred_are_within_the_bound() {
+        assert_eq!(within(&[0; 13]), None);
+        let mut counts = [0; 13];
+        (counts[0], counts[3]) = (99, 1);
+        assert_eq!(within(&counts), Some(1));
+        counts[3] = 2;
+        assert_eq!(within(&counts), Some(8));
+        counts[12] = 10;
+        assert_eq!(within(&counts), Some(u64::MAX));
+    }
+}

@@ -1,0 +1,115 @@
+//! What the admin port is answered about the rights of clients.
+
+use std::sync::Arc;
+
+use protocol::socket_id;
+
+use crate::{
+    api::{BoxFuture, RevokeOrder, RevokeReport, Rights, RightsQuestion, RightsReport},
+    policy::{Action, Denied, Rule, Subject},
+    shard::{
+        context::Context,
+        handler::{Code, Identity},
+    },
+    state::{
+        auth::{LEEWAY, Revoked, Span, Whose},
+        replicated_set,
+    },
+    util::clock,
+};
+
+/// See the module.
+pub(crate) struct Desk(pub(crate) Arc<Context>);
+
+impl Rights for Desk {
+    fn explain(&self, question: &RightsQuestion) -> RightsReport {
+        let RightsQuestion { namespace, room, action, user, token, member } = question;
+        let namespace = namespace.as_deref().unwrap_or("/");
+        let identity = match token {
+            Some(token) => {
+                // This call does not wait for the issuer, but the next one finds the key.
+                drop(self.0.gate.fetch_key_for(token, 0));
+                self.0.gate.verify(token, clock::wall_ms())
+            }
+            None => Ok(user.clone().map_or_else(Identity::default, Identity::user)),
+        };
+        let report = |code: Option<&Code>, user: Option<&str>, because: String| RightsReport {
+            allowed: code.is_none(),
+            code: code.map(|code| code.as_str().to_owned()),
+            user: user.map(str::to_owned),
+            because,
+        };
+        let identity = match identity {
+            Ok(identity) => identity,
+            Err(why) => return report(Some(&why.code), None, why.message.into_owned()),
+        };
+        let user = identity.name();
+        if self.0.sid_keys.find(|key| socket_id::place(room, key)).is_some() {
+            return report(
+                Some(&Code::Forbidden),
+                user,
+                "the room is that of a socket, and that socket's alone".into(),
+            );
+        }
+        let capabilities = identity.grant.as_ref().map_or(&[][..], |grant| &grant.capabilities);
+        let who = Subject { user, capabilities, member: *member };
+        let settings = self.0.settings();
+        let verdict = settings.policy.explain(namespace, room, *action, who);
+        let code = verdict.result.err().map(|denied| match denied {
+            Denied::Unauthorized => Code::Unauthorized,
+            Denied::NotMember => Code::NotMember,
+            Denied::Forbidden => Code::Forbidden,
+        });
+        report(code.as_ref(), user, self.because(namespace, *action, verdict.rule))
+    }
+
+    fn revoke(&self, order: RevokeOrder) -> BoxFuture<'_, Result<RevokeReport, String>> {
+        Box::pin(async move {
+            let now = clock::wall_ms() / 1_000;
+            let whose = match (order.user, order.token) {
+                (Some(user), _) => Whose::User(user),
+                (None, Some(token)) => Whose::Token(token),
+                (None, None) => Whose::Everybody,
+            };
+            if !self.0.gate.takes_tokens() {
+                return Err("this node takes no tokens: auth.jwt is not configured".to_owned());
+            }
+            let longest = (now + LEEWAY).saturating_add(self.0.settings().config.auth.jwt.max_lifetime.as_secs());
+            let until = order.expires_at.map_or(longest, |at| at.min(longest));
+            // Whoever signs in again in this very second has a token that cannot be told from the old ones.
+            let issued_before = order.issued_before.unwrap_or(now + 1);
+            let entry = (whose, Span { issued_before, until });
+            let Some(silent) = replicated_set::tell::<Revoked>(&self.0, entry).await else {
+                return Err(
+                    "so much is revoked that no more can be remembered; it is forgotten as tokens end".to_owned()
+                );
+            };
+            Ok(RevokeReport { until, partial: !silent.is_empty(), silent })
+        })
+    }
+}
+
+impl Desk {
+    /// A rule as whoever wrote it finds it again.
+    fn because(&self, namespace: &str, action: Action, rule: Rule<'_>) -> String {
+        let key = match action {
+            Action::Join => "allow_join",
+            Action::Publish => "allow_publish",
+            Action::History => "allow_history",
+            Action::Presence => "allow_presence",
+            Action::Broadcast => "allow_broadcast",
+        };
+        match rule {
+            Rule::Token(rooms) => format!("the token allows it for rooms {rooms:?}"),
+            Rule::Owner => "the room is another user's own".to_owned(),
+            Rule::Room(pattern) => {
+                format!("{key} of the [[namespace.rooms]] with pattern = {pattern:?} in namespace {namespace:?}")
+            }
+            Rule::Namespace => format!("{key} of the [[namespace]] {namespace:?}"),
+            Rule::Default if self.0.settings().policy.has(namespace) => {
+                "development: what is not written is allowed".to_owned()
+            }
+            Rule::Default => format!("no [[namespace]] {namespace:?} is written"),
+        }
+    }
+}

@@ -1,0 +1,107 @@
+//! The cluster key of the files, and its replacement while the node runs.
+//!
+//! `cluster.key_file` holds the key; a file beside it whose name ends in `.previous`, if there is one, holds the key that is
+//! accepted too. They are looked at as `reload` says.
+//!
+//! Invariants:
+//! - what the files hold is in no message: keys are told apart by their names;
+//! - the current key is read first: whoever replaces both writes `.previous` first, and no look sees the new key alone.
+
+use std::path::Path;
+
+use mesh::{ClusterKey, ClusterKeys};
+
+use crate::{
+    config::{previous_of, read_key_file},
+    shard::context::Context,
+    util::{file_watch, key_file::BOM},
+};
+
+/// Reads the key, and the previous one if there is one.
+///
+/// # Errors
+/// A sentence that says which file cannot serve, and why.
+pub(crate) fn read(path: &Path) -> Result<ClusterKeys, String> {
+    let current = key(path)?;
+    let previous = previous_of(path).map(|path| key(&path)).transpose()?;
+    // While both files are being replaced they may hold the same for a moment.
+    let previous = previous.filter(|previous| previous.name() != current.name());
+    Ok(ClusterKeys { current, previous })
+}
+
+fn key(path: &Path) -> Result<ClusterKey, String> {
+    let mut bytes = read_key_file(path)?;
+    // Nodes of version 0.1.0 use a byte order mark as part of the key. Dropping it would split a cluster during its upgrade.
+    let saved = file_watch::read(path)?;
+    if saved.starts_with(BOM) {
+        static WARNED: std::sync::Once = std::sync::Once::new();
+        WARNED.call_once(|| {
+            let file = path.display();
+            tracing::warn!(%file, "the cluster key starts with a byte order mark (BOM); every node's copy must have it");
+        });
+        bytes = saved.trim_ascii().to_vec();
+    }
+    ClusterKey::from_bytes(&bytes).map_err(|error| format!("{} is no cluster key: {error}", path.display()))
+}
+
+fn names(keys: &ClusterKeys) -> Vec<String> {
+    keys.iter().map(ClusterKey::name).collect()
+}
+
+/// Keeps the keys those of the files, for as long as the node lives. `keys` are those it started with.
+pub(crate) async fn watch(context: &Context, keys: Option<ClusterKeys>) {
+    let path = context.settings().config.cluster.key_file.clone();
+    let (Some(path), Some(keys)) = (path, keys) else {
+        return std::future::pending().await;
+    };
+    let mut used = names(&keys);
+    let reloads = &context.metrics.cluster_key_reloads;
+    file_watch::watch("the cluster key", reloads, async || look(&path, &mut used, context).await).await;
+}
+
+async fn look(path: &Path, used: &mut Vec<String>, context: &Context) -> Result<bool, String> {
+    let keys = read(path)?;
+    let found = names(&keys);
+    let Some(mesh) = context.mesh.as_ref().filter(|_| found != *used) else { return Ok(false) };
+    mesh.rotate(keys.clone()).await.map_err(|error| error.to_string())?;
+    context.sid_keys.rotate(&keys);
+    tracing::info!(before = ?used, now = ?found, "the cluster has another key");
+    *used = found;
+    Ok(true)
+}
+
+#[cfg(test)]
+mod tests {
+    use std::fs;
+
+    use super::*;
+
+    const OLD: &[u8] = b"an old cluster key, 32 bytes or longer";
+    const NEW: &[u8] = b"a new cluster key, 32 bytes or longer\n";
+
+    fn name(key: &[u8]) -> String {
+        ClusterKey::from_bytes(key).unwrap().name()
+    }
+
+    #[test]
+    fn the_previous_key_lies_beside_the_current_one_or_is_none() {
+        let dir = tempfile::tempdir().unwrap();
+        let path = dir.path().join("cluster.key");
+        fs::write(&path, NEW).unwrap();
+        assert_eq!(names(&read(&path).unwrap()), [name(NEW)]);
+        fs::write(dir.path().join("cluster.key.previous"), OLD).unwrap();
+        assert_eq!(names(&read(&path).unwrap()), [name(NEW), name(OLD)]);
+        fs::write(dir.path().join("cluster.key.previous"), NEW).unwrap();
+        assert_eq!(names(&read(&path).unwrap()), [name(NEW)]);
+    }
+
+    #[test]
+    fn a_previous_key_that_cannot_serve_is_an_error_that_names_its_file() {
+        let dir = tempfile::tempdir().unwrap();
+        let path = dir.path().join("cluster.key");
+        fs::write(&path, NEW).unwrap();
+        fs::write(dir.path().join("cluster.key.previous"), b"short").unwrap();
+        let error = read(&path).unwrap_err();
+        assert!(error.contains("cluster.key.previous holds 5 bytes"), "{error}");
+    }
+}

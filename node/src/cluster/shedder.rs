@@ -1,0 +1,90 @@
+//! Telling some of a node's connections to leave, over all its shards.
+//!
+//! Invariants: one node, one pace: shards give up what they are asked for, those with more before those with fewer; a shard
+//! that does not answer is not waited for.
+
+use std::time::Duration;
+
+use protocol::engine::session::CloseReason;
+use tokio::{sync::oneshot, time::timeout};
+
+use crate::shard::{context::Context, gateway::Shed, message::Message};
+
+/// How long a shard may take to answer.
+const PATIENCE: Duration = Duration::from_secs(1);
+
+/// See the module.
+#[derive(Debug)]
+pub(crate) struct Shedder {
+    reason: CloseReason,
+    /// Connections of each shard that can still be told.
+    left: Vec<usize>,
+}
+
+impl Shedder {
+    /// Gives up connections for this reason.
+    pub(crate) async fn new(context: &Context, reason: CloseReason) -> Shedder {
+        let mut shedder = Shedder { reason, left: vec![0; context.shards.len()] };
+        shedder.ask(context, &vec![0; context.shards.len()]).await;
+        shedder
+    }
+
+    /// Tells `count` connections to leave (`usize::MAX`: everybody); how many were told.
+    pub(crate) async fn shed(&mut self, context: &Context, count: usize) -> usize {
+        if count == 0 {
+            return 0;
+        }
+        let shares = if count == usize::MAX { vec![usize::MAX; self.left.len()] } else { shares(&self.left, count) };
+        self.ask(context, &shares).await
+    }
+
+    async fn ask(&mut self, context: &Context, shares: &[usize]) -> usize {
+        let mut asked = Vec::with_capacity(shares.len());
+        for (shard, count) in context.shards.iter().zip(shares) {
+            let (reply, answer) = oneshot::channel();
+            shard.send(Message::Shed { count: *count, reason: self.reason, reply });
+            asked.push(answer);
+        }
+        let mut told = 0;
+        for (left, answer) in self.left.iter_mut().zip(asked) {
+            if let Ok(Ok(shed)) = timeout(PATIENCE, answer).await {
+                let Shed { told: some, left: still } = shed;
+                told += some;
+                *left = still;
+            }
+        }
+        told
+    }
+}
+
+/// What each shard gives up of `count`: those with most, so that they end together. Without any to give, all are asked: there
+/// may be new ones.
+fn shares(left: &[usize], count: usize) -> Vec<usize> {
+    let total: usize = left.iter().sum();
+    if total == 0 {
+        return vec![count; left.len().min(1)]
+            .into_iter()
+            .chain(std::iter::repeat_n(0, left.len().max(1) - 1))
+            .collect();
+    }
+    let mut rest = left.to_vec();
+    let mut shares = vec![0; left.len()];
+    for _ in 0..count.min(total) {
+        let Some((most, _)) = rest.iter().enumerate().max_by_key(|(_, left)| **left) else { break };
+        rest[most] -= 1;
+        shares[most] += 1;
+    }
+    shares
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn shards_with_more_give_more_and_nobody_gives_what_it_has_not() {
+        assert_eq!(shares(&[10, 4], 6), [6, 0]);
+        assert_eq!(shares(&[10, 4], 10), [8, 2]);
+        assert_eq!(shares(&[1, 2], 10), [1, 2]);
+    }
+}

@@ -1,0 +1,164 @@
+//! Runs the actions of one hook reply, one after the other.
+//!
+//! Rooms are ordered independently of each other, and a packet for the socket itself passes through no room. To keep the reply's
+//! order for every client, an action starts when the previous one is acknowledged, and its recipients first get what earlier
+//! actions have published elsewhere. An action that fails is logged, and the rest still runs.
+
+use std::{collections::VecDeque, fmt::Display, time::Duration};
+
+use bytestring::ByteString;
+use indexmap::IndexSet;
+use protocol::socketio::Args;
+use tokio::sync::oneshot;
+
+use crate::{
+    shard::handler::{Ack, Broadcast, Code, Later, Refused, SayError, Socket},
+    util::{
+        envelope::Name,
+        log_limit::{excerpt, warn_limited},
+    },
+};
+
+/// How long other nodes may take to flush rooms or to disconnect a socket.
+const TIMEOUT: Duration = Duration::from_secs(2);
+
+/// One step of a reply.
+pub(super) enum Action {
+    Leave(Name),
+    Join(Name),
+    /// An event for the socket that the call was about.
+    Emit {
+        event: Name,
+        args: Args,
+    },
+    /// An event for rooms or sockets.
+    Publish {
+        to: Vec<Name>,
+        except: Vec<Name>,
+        event: Name,
+        args: Args,
+    },
+    /// The arguments default to what the function makes of the socket at that moment.
+    Ack(Ack, Option<Args>, fn(&Socket<'_>) -> String),
+    Disconnect,
+}
+
+/// Starts the actions. If some have to wait, the result completes with `outcome` when all but a final disconnect are done.
+pub(super) fn run<T: 'static>(socket: &mut Socket<'_>, actions: VecDeque<Action>, outcome: T) -> Result<T, Later<T>> {
+    let (running, mut finished) = oneshot::channel();
+    Sequence { actions, published: IndexSet::new(), flushed: false, _running: running }.resume(socket);
+    match finished.try_recv() {
+        Err(oneshot::error::TryRecvError::Empty) => Err(Later::new(finished, move |_, _| outcome)),
+        Ok(()) | Err(oneshot::error::TryRecvError::Closed) => Ok(outcome),
+    }
+}
+
+struct Sequence {
+    actions: VecDeque<Action>,
+    /// The rooms and sockets that earlier actions have published to.
+    published: IndexSet<ByteString>,
+    /// The recipients of the next action have received all of that.
+    flushed: bool,
+    /// Dropped with the sequence, which signals its end.
+    _running: oneshot::Sender<()>,
+}
+
+impl Sequence {
+    /// Runs actions until one has to wait; its callback resumes the sequence.
+    fn resume(mut self, socket: &mut Socket<'_>) {
+        while let Some(action) = self.actions.pop_front() {
+            match action {
+                Action::Leave(room) => socket.leave(&room),
+                Action::Join(room) => match socket.join(&*room) {
+                    Ok(joining) => {
+                        return joining.then(move |socket, joined| {
+                            joined.map_or_else(|why| join_failed(&room, &why), drop);
+                            self.resume(socket);
+                        });
+                    }
+                    Err(error) => failed("join", &room, error),
+                },
+                Action::Emit { event, args } => {
+                    self.flush_own(socket);
+                    socket.emit_named(&event, &args).unwrap_or_else(|error| failed("emit", &event, error));
+                }
+                Action::Publish { to, except, event, args } => {
+                    if !std::mem::take(&mut self.flushed) && self.could_overtake(&to) {
+                        let earlier: Vec<ByteString> = self.published.iter().cloned().collect();
+                        // Invalid recipients fail here and again below, where that is logged.
+                        if let Ok(flushing) = recipients(socket, &to).flush(&earlier, TIMEOUT) {
+                            self.actions.push_front(Action::Publish { to, except, event, args });
+                            self.flushed = true;
+                            return flushing.then(move |socket, _| self.resume(socket));
+                        }
+                    }
+                    let broadcast = except.iter().fold(recipients(socket, &to), |all, room| all.except(room));
+                    match broadcast.numeric_event(event.is_numeric()).publish(&event, &args) {
+                        Ok(publishing) => {
+                            self.published.extend(to.iter().map(|room| ByteString::from(&**room)));
+                            return publishing.then(move |socket, published| {
+                                published.map_or_else(|why| log("emit", &event, &why), drop);
+                                self.resume(socket);
+                            });
+                        }
+                        Err(error) => failed("emit", &event, error),
+                    }
+                }
+                Action::Ack(ack, args, default) => {
+                    self.flush_own(socket);
+                    let args = args.unwrap_or_else(|| Args::text(default(socket)));
+                    socket.ack(ack, &args).unwrap_or_else(|error| failed("ack", "", error));
+                }
+                Action::Disconnect => disconnect(socket),
+            }
+        }
+    }
+
+    /// Only messages within a single room keep their order by themselves.
+    fn could_overtake(&self, to: &[Name]) -> bool {
+        self.published.iter().any(|earlier| !matches!(to, [room] if **room == **earlier))
+    }
+
+    fn flush_own(&self, socket: &mut Socket<'_>) {
+        if !self.published.is_empty() {
+            socket.flush_rooms();
+        }
+    }
+}
+
+fn recipients<'s, 'g>(socket: &'s mut Socket<'g>, to: &[Name]) -> Broadcast<'s, 'g> {
+    to.iter().fold(socket.broadcast().echo(), |all, room| all.to(room))
+}
+
+/// Disconnects the socket after it has received what was sent to it, by this reply or through any node.
+pub(super) fn disconnect(socket: &mut Socket<'_>) {
+    let own = socket.id().to_owned();
+    match socket.broadcast().echo().to(&own).disconnect_sockets(false, TIMEOUT) {
+        Ok(disconnecting) => disconnecting.then(|socket, outcome| {
+            if outcome.is_err() {
+                socket.disconnect();
+            }
+        }),
+        Err(_) => socket.disconnect(),
+    }
+}
+
+fn join_failed(room: &str, why: &Refused) {
+    if why.code == Code::LimitReached {
+        warn_limited!(room = %excerpt(room), %why, "a hook reply joins more rooms than limits.rooms_per_socket allows");
+    } else {
+        log("join", room, why);
+    }
+}
+
+fn failed(action: &str, name: &str, error: SayError) {
+    if error == SayError::Name {
+        log(action, name, &format_args!("{error} (limits.name_bytes)"));
+    } else if error != SayError::Gone {
+        log(action, name, &error);
+    }
+}
+
+fn log(action: &str, name: &str, why: &dyn Display) {
+    warn_limited!(action, name = %excerpt(name), %why, "an action of a hook reply failed");
+}

@@ -1,0 +1,201 @@
+//! Who was lost with another node: the heir has its will, and tells the application.
+//!
+//! Invariants: a node is mourned once, when it has been gone for `cluster.presence_ghost`, so that a cut is no end; who came back
+//! on another node meanwhile had not gone; a will is forgotten when its node has another heir, and all of them take a bounded
+//! number of sockets.
+
+use std::{
+    collections::{BTreeMap, HashMap},
+    sync::{Mutex, MutexGuard, PoisonError},
+    time::{Duration, Instant},
+};
+
+use mesh::{MemberState, NodeId, View};
+use tokio::time::sleep;
+
+use super::{
+    Webhooks,
+    socket_backup::{Left, Part},
+};
+use crate::{
+    config::Recovery,
+    metrics::Webhook,
+    shard::{
+        commands::{self, Deed, Order},
+        context::Context,
+        handler::Audience,
+    },
+    util::clock,
+};
+
+/// How often it is looked who lives.
+const ROUND: Duration = Duration::from_millis(500);
+/// A living node that has said nothing for so long has another heir.
+const SILENCE_MAX: Duration = Duration::from_secs(30);
+/// Sockets of all wills together: about 200 MB. Of those beyond nobody will be told.
+const SOCKETS_MAX: usize = 1_000_000;
+/// Sockets that are looked for at once, and how long nodes may take to say that they have one.
+const SOUGHT: usize = 64;
+const PATIENCE: Duration = Duration::from_secs(2);
+
+/// The wills of other nodes, by the process that left each.
+#[derive(Default)]
+pub(super) struct Wills(Mutex<BTreeMap<(NodeId, u64), Testament>>);
+
+/// What one process left.
+struct Testament {
+    sockets: HashMap<String, Left>,
+    heard: Instant,
+    /// Since when it is gone.
+    gone: Option<Instant>,
+}
+
+impl Wills {
+    fn take(&self, from: NodeId, Part { generation, first, here, gone }: Part, now: Instant) {
+        let mut wills = self.wills();
+        let others: usize = wills.values().map(|will| will.sockets.len()).sum();
+        let new = || Testament { sockets: HashMap::new(), heard: now, gone: None };
+        let will = wills.entry((from, generation)).or_insert_with(new);
+        will.heard = now;
+        if first {
+            will.sockets.clear();
+        }
+        for id in &gone {
+            will.sockets.remove(id);
+        }
+        let room = SOCKETS_MAX.saturating_sub(others);
+        if here.len() > room {
+            tracing::error!(node = %from, "more sockets than this node can remember for others: of some nobody will be told that they were lost");
+        }
+        will.sockets.extend(here.into_iter().take(room).map(|left| (left.id.clone(), left)));
+    }
+
+    /// Takes the wills out of those who have been gone for so long.
+    fn open(&self, view: &View, ghost: Duration, now: Instant) -> Vec<Left> {
+        let mut wills = self.wills();
+        let mut lost = Vec::new();
+        wills.retain(|(node, generation), will| {
+            if is_alive(view, *node, *generation) {
+                will.gone = None;
+                return now.saturating_duration_since(will.heard) < SILENCE_MAX;
+            }
+            let gone = *will.gone.get_or_insert(now);
+            let over = now.saturating_duration_since(gone) >= ghost;
+            if over {
+                lost.extend(std::mem::take(&mut will.sockets).into_values());
+            }
+            !over
+        });
+        lost
+    }
+
+    fn wills(&self) -> MutexGuard<'_, BTreeMap<(NodeId, u64), Testament>> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+fn is_alive(view: &View, node: NodeId, generation: u64) -> bool {
+    let mut all = view.members.iter().chain(&view.outside);
+    all.any(|member| (member.node, member.generation) == (node, generation) && member.state != MemberState::Down)
+}
+
+impl Webhooks {
+    /// Another node says what its heir has to know; the answer. `None` if it said nothing that can be read.
+    pub(crate) fn inherit(&self, from: NodeId, said: &[u8]) -> Option<Vec<u8>> {
+        self.wills.take(from, serde_json::from_slice(said).ok()?, clock::now());
+        Some(Vec::new())
+    }
+
+    fn mourn(&self, lost: &Left) {
+        // Whoever is told twice, by two heirs, knows it by this.
+        let name = format!("lost-{}", lost.id);
+        let event = self.event(Webhook::Disconnected, &lost.namespace, Some(&name)).text("socket", &lost.id);
+        self.tell(std::iter::once(event.maybe("user", lost.user.as_deref()).json("inferred", "true").into()));
+    }
+}
+
+/// Tells of those who were lost with other nodes, for as long as this one lives.
+pub(crate) async fn attend(context: &Context) {
+    let (Some(webhooks), Some(mesh)) = (&context.webhooks, &context.mesh) else {
+        return std::future::pending().await;
+    };
+    loop {
+        sleep(ROUND).await;
+        let ghost = context.settings().config.cluster.presence_ghost;
+        let lost = webhooks.wills.open(&mesh.view(), ghost, clock::now());
+        if !lost.is_empty() {
+            tracing::warn!(sockets = lost.len(), "a node is gone, and its sockets with it: the application is told");
+        }
+        for some in lost.chunks(SOUGHT) {
+            let back = those_back(context, some).await;
+            some.iter().filter(|left| !back.contains(&left.id)).for_each(|left| webhooks.mourn(left));
+        }
+    }
+}
+
+/// The ids of those who are on some node again: their clients could come back to them.
+async fn those_back(context: &Context, lost: &[Left]) -> Vec<String> {
+    let mut sought: BTreeMap<&str, Audience> = BTreeMap::new();
+    for left in lost.iter().filter(|left| context.settings().policy.recovery(&left.namespace) != Recovery::Off) {
+        let audience = sought.entry(&left.namespace).or_insert_with(|| Audience::new((&*left.namespace).into()));
+        audience.rooms.push((&*left.id).into());
+    }
+    let mut back = Vec::new();
+    for audience in sought.into_values() {
+        let deed = Deed::List { after: "".into(), limit: u32::try_from(SOUGHT).unwrap_or(u32::MAX) };
+        let order = Order { giver: context.node, audience, deed };
+        let carried = commands::carry_out(context, order, PATIENCE).await;
+        back.extend(carried.done.sockets.into_iter().map(|told| told.id.to_string()));
+    }
+    back
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+
+    use mesh::{Member, Table};
+
+    use super::*;
+
+    const GHOST: Duration = Duration::from_secs(5);
+
+    fn view(generation: u64, state: MemberState) -> View {
+        let addr = "127.0.0.1:1".parse().unwrap();
+        let member = Member { node: NodeId(1), name: "gw-1".to_owned(), generation, addr, state, left: false };
+        View { version: 1, members: vec![], outside: vec![member], table: Arc::new(Table::build(&[NodeId(0)])) }
+    }
+
+    fn left(id: &str) -> Left {
+        Left { id: id.to_owned(), namespace: "/".to_owned(), user: None }
+    }
+
+    fn part(first: bool, here: &[&str], gone: &[&str]) -> Part {
+        let here = here.iter().map(|id| left(id)).collect();
+        Part { generation: 7, first, here, gone: gone.iter().map(|id| (*id).to_owned()).collect() }
+    }
+
+    #[test]
+    fn a_node_that_stays_away_is_mourned_once_with_those_it_had_last() {
+        let (wills, start) = (Wills::default(), clock::now());
+        wills.take(NodeId(1), part(true, &["a", "b"], &[]), start);
+        wills.take(NodeId(1), part(false, &["c"], &["a"]), start);
+        let (alive, down) = (view(7, MemberState::Suspect), view(7, MemberState::Down));
+        assert_eq!(wills.open(&down, GHOST, start), []);
+        assert_eq!(wills.open(&alive, GHOST, start + GHOST), [], "it was a cut");
+        assert_eq!(wills.open(&down, GHOST, start + GHOST), []);
+        // Another process under its name is not it.
+        let mut lost = wills.open(&view(8, MemberState::Alive), GHOST, start + 2 * GHOST);
+        lost.sort_by(|a, b| a.id.cmp(&b.id));
+        assert_eq!(lost, [left("b"), left("c")]);
+        assert_eq!(wills.open(&down, GHOST, start + 4 * GHOST), []);
+    }
+
+    #[test]
+    fn the_will_of_a_living_node_that_has_another_heir_is_forgotten() {
+        let (wills, start) = (Wills::default(), clock::now());
+        wills.take(NodeId(1), part(true, &["a"], &[]), start);
+        assert_eq!(wills.open(&view(7, MemberState::Alive), GHOST, start + SILENCE_MAX), []);
+        assert!(wills.wills().is_empty());
+    }
+}

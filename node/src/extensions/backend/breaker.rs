@@ -1,0 +1,150 @@
+//! Whether a backend is worth asking: one that does not answer is left alone for a while, then asked once.
+//!
+//! Invariants: it opens after so many failures without an answer between them, so that no single client can open it while
+//! others are served; half open, one question is out at a time; any answer closes it, and what was asked before it opened
+//! does not keep it open.
+
+use std::time::{Duration, Instant};
+
+/// Failures in a row that open it.
+const FAILURES_MAX: u32 = 10;
+/// How long it stays open the first time; twice as long each time after that.
+const FIRST_PAUSE: Duration = Duration::from_millis(250);
+/// At most so long: a backend that is back is noticed by then, if somebody asks.
+const PAUSE_MAX: Duration = Duration::from_secs(4);
+
+/// See the module.
+#[derive(Debug)]
+pub(super) struct Breaker {
+    state: State,
+    failures: u32,
+    pause: Duration,
+    /// Counts how often it opened.
+    round: u32,
+}
+
+/// Leave to ask one question.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Leave {
+    round: u32,
+}
+
+/// How a breaker stands.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum State {
+    /// Everybody may ask.
+    Closed,
+    /// Nobody may until then.
+    Open { until: Instant },
+    /// Somebody asks, and the others wait for what comes of it.
+    HalfOpen,
+}
+
+impl Breaker {
+    pub(super) fn new() -> Breaker {
+        Breaker { state: State::Closed, failures: 0, pause: FIRST_PAUSE, round: 0 }
+    }
+
+    pub(super) fn state(&self) -> State {
+        self.state
+    }
+
+    /// Whether a question may be asked now. Whoever gets leave tells what came of it.
+    pub(super) fn ask(&mut self, now: Instant) -> Option<Leave> {
+        let leave = Leave { round: self.round };
+        match self.state {
+            State::Closed => Some(leave),
+            State::Open { until } if until <= now => {
+                self.state = State::HalfOpen;
+                Some(leave)
+            }
+            State::Open { .. } | State::HalfOpen => None,
+        }
+    }
+
+    /// It answered, whatever it said.
+    pub(super) fn handle_answer(&mut self) {
+        *self = Breaker { round: self.round, ..Breaker::new() };
+    }
+
+    /// It did not answer.
+    pub(super) fn handle_failure(&mut self, leave: Leave, now: Instant) {
+        if leave.round != self.round {
+            return;
+        }
+        self.failures += 1;
+        if self.state == State::HalfOpen || self.failures >= FAILURES_MAX {
+            self.open(now);
+        }
+    }
+
+    fn open(&mut self, now: Instant) {
+        self.round = self.round.wrapping_add(1);
+        self.state = State::Open { until: now + self.pause };
+        self.pause = (self.pause * 2).min(PAUSE_MAX);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn fail(breaker: &mut Breaker, now: Instant) {
+        let leave = breaker.ask(now).unwrap();
+        breaker.handle_failure(leave, now);
+    }
+
+    fn open(now: Instant) -> Breaker {
+        let mut breaker = Breaker::new();
+        (0..FAILURES_MAX).for_each(|_| fail(&mut breaker, now));
+        assert!(breaker.ask(now).is_none());
+        breaker
+    }
+
+    #[test]
+    fn it_stays_closed_while_some_are_answered() {
+        let now = crate::util::clock::now();
+        let mut breaker = Breaker::new();
+        for _ in 0..100 {
+            (1..FAILURES_MAX).for_each(|_| fail(&mut breaker, now));
+            breaker.handle_answer();
+        }
+        assert_eq!(breaker.state(), State::Closed);
+    }
+
+    #[test]
+    fn half_open_it_lets_one_ask_whose_answer_lets_in_all() {
+        let now = crate::util::clock::now();
+        let mut breaker = open(now);
+        let later = now + FIRST_PAUSE;
+        assert!(breaker.ask(later).is_some() && breaker.ask(later).is_none());
+        breaker.handle_answer();
+        assert!(breaker.ask(later).is_some() && breaker.ask(later).is_some());
+    }
+
+    #[test]
+    fn what_was_asked_before_it_opened_does_not_keep_it_open() {
+        let now = crate::util::clock::now();
+        let mut breaker = Breaker::new();
+        let old: Vec<Leave> = (0..100).filter_map(|_| breaker.ask(now)).collect();
+        let later = now + FIRST_PAUSE;
+        old[..10].iter().for_each(|leave| breaker.handle_failure(*leave, now));
+        assert!(breaker.ask(later).is_some());
+        old[10..].iter().for_each(|leave| breaker.handle_failure(*leave, later));
+        assert_eq!(breaker.state(), State::HalfOpen);
+    }
+
+    #[test]
+    fn each_vain_question_makes_the_pause_longer_up_to_its_bound() {
+        let mut now = crate::util::clock::now();
+        let mut breaker = open(now);
+        let mut pauses = Vec::new();
+        for _ in 0..7 {
+            let State::Open { until } = breaker.state() else { panic!("{:?}", breaker.state()) };
+            pauses.push((until - now).as_millis());
+            now = until;
+            fail(&mut breaker, now);
+        }
+        assert_eq!(pauses, [250, 500, 1_000, 2_000, 4_000, 4_000, 4_000]);
+    }
+}

@@ -1,0 +1,85 @@
+//! Who carries calls to the application: signed, each with a name of its own, on a thread of their own.
+//!
+//! Invariant: shards neither sign nor wait.
+
+use std::sync::{
+    Arc,
+    atomic::{AtomicU64, Ordering},
+};
+
+use bytes::Bytes;
+use tokio::{runtime::Handle, task::JoinHandle};
+use tokio_util::task::TaskTracker;
+
+use super::secret::Secret;
+use crate::{
+    config::Config,
+    metrics::Metrics,
+    util::{
+        clock, file_watch,
+        http_client::{Answer, Client, HttpError},
+    },
+};
+
+/// See the module.
+pub(super) struct Courier {
+    secret: Secret,
+    pub(super) node: String,
+    generation: u64,
+    /// Names given so far.
+    named: AtomicU64,
+    runtime: Handle,
+    tasks: TaskTracker,
+    pub(super) metrics: Arc<Metrics>,
+}
+
+impl Courier {
+    /// Starts the thread; `None` if there is no secret, and so nobody to talk to.
+    ///
+    /// # Errors
+    /// A sentence that says why the secret cannot serve, or that there can be no thread.
+    pub(super) fn start(
+        config: &Config,
+        generation: u64,
+        metrics: &Arc<Metrics>,
+    ) -> Result<Option<Arc<Courier>>, String> {
+        let Some(file) = &config.backend.secret_file else { return Ok(None) };
+        let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
+        let runtime = runtime.map_err(|error| error.to_string())?;
+        let courier = Arc::new(Courier {
+            secret: Secret::read(file.clone())?,
+            node: config.cluster.node.clone(),
+            generation,
+            named: AtomicU64::new(0),
+            runtime: runtime.handle().clone(),
+            tasks: TaskTracker::new(),
+            metrics: metrics.clone(),
+        });
+        let watcher = courier.clone();
+        let thread = std::thread::Builder::new().name("backend".to_owned());
+        thread.spawn(move || runtime.block_on(watcher.watch_secret())).map_err(|error| error.to_string())?;
+        Ok(Some(courier))
+    }
+
+    /// Runs a task on the thread, whoever waits for it.
+    pub(super) fn spawn<T: Send + 'static>(&self, task: impl Future<Output = T> + Send + 'static) -> JoinHandle<T> {
+        self.tasks.spawn_on(task, &self.runtime)
+    }
+
+    /// A name that nothing else has: whoever gets it twice was sent the same thing twice.
+    pub(super) fn name(&self) -> String {
+        format!("{}-{}-{}", self.node, self.generation, self.named.fetch_add(1, Ordering::Relaxed))
+    }
+
+    /// Sends a body with its proof.
+    pub(super) async fn post(&self, to: &Client, body: String) -> Result<Answer, HttpError> {
+        let proof = self.secret.sign(clock::wall_ms() / 1_000, body.as_bytes());
+        to.post(proof, Bytes::from(body)).await
+    }
+
+    /// Keeps the secret that of the files, for as long as the node lives.
+    async fn watch_secret(&self) {
+        let reloads = &self.metrics.backend_secret_reloads;
+        file_watch::watch("the secret of the backend", reloads, async || self.secret.look()).await;
+    }
+}

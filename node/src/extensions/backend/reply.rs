@@ -1,0 +1,261 @@
+//! The backend's reply to a hook call, and what it means for the client.
+//!
+//! A reply is parsed completely before it has any effect. `null` means that a field is absent. An unknown field is an error,
+//! because it may be a misspelt `error`. With `error`, only `disconnect` has an effect.
+
+use std::collections::VecDeque;
+
+use http::StatusCode;
+use protocol::socketio::Args;
+use serde::{Deserialize, Deserializer, de::Error as _};
+use serde_json::{Value, value::RawValue};
+
+use super::actions::{self, Action};
+use crate::{
+    shard::handler::{Ack, Admission, Code, Decision, Greeting, Handled, Identity, Refused, Socket},
+    util::{
+        clock,
+        envelope::{self, Name},
+        key_file::BOM,
+    },
+};
+
+/// A reply. An empty one leaves a decision to the configuration, and marks an event as handled.
+#[derive(Debug, Default, Deserialize)]
+#[serde(default, deny_unknown_fields)]
+pub(crate) struct Answer {
+    /// The arguments of the client's acknowledgement.
+    #[serde(deserialize_with = "args")]
+    ack: Option<Args>,
+    emit: Option<Vec<Emit>>,
+    #[serde(deserialize_with = "names")]
+    join: Option<Vec<Name>>,
+    #[serde(deserialize_with = "names")]
+    leave: Option<Vec<Name>>,
+    /// Who the client is.
+    user: Option<Name>,
+    /// What other clients see next to the user.
+    info: Option<Box<RawValue>>,
+    /// Unix seconds at which the client's session ends, and its connection with it.
+    #[serde(deserialize_with = "seconds")]
+    expires_at: Option<u64>,
+    /// Included in later calls about this socket.
+    data: Option<Box<RawValue>>,
+    /// Permits the request, whatever the configuration specifies.
+    allow: Option<bool>,
+    #[serde(deserialize_with = "refusal")]
+    error: Option<Refused>,
+    disconnect: Option<bool>,
+}
+
+/// An event for rooms or sockets; without `to`, for the socket that the call was about.
+#[derive(Debug, Deserialize)]
+#[serde(deny_unknown_fields)]
+struct Emit {
+    #[serde(default, deserialize_with = "names")]
+    to: Option<Vec<Name>>,
+    #[serde(default, deserialize_with = "names")]
+    except: Option<Vec<Name>>,
+    event: Name,
+    #[serde(default, deserialize_with = "args")]
+    args: Option<Args>,
+}
+
+impl Answer {
+    /// Parses the body of a 2xx response.
+    ///
+    /// Frameworks send no content as an empty body, `null` (FastAPI), `[]` (PHP) or the reason phrase (Express's `sendStatus`).
+    pub(super) fn parse(status: StatusCode, body: &[u8]) -> Result<Answer, serde_json::Error> {
+        let body = body.strip_prefix(BOM).unwrap_or(body).trim_ascii();
+        let is_reason = status.canonical_reason().is_some_and(|reason| reason.as_bytes() == body);
+        if is_reason || matches!(body, b"" | b"null" | b"[]") {
+            Ok(Answer::default())
+        } else if body.starts_with(b"{") {
+            serde_json::from_slice(body)
+        } else {
+            Err(serde_json::Error::custom("the body is not a JSON object"))
+        }
+    }
+
+    /// Whether it refuses the client's request.
+    pub(super) fn refuses(&self) -> bool {
+        self.error.is_some()
+    }
+
+    /// The reply to `connect`. `so_far` is the identity from the token or the program; `anonymous` admits clients without a user.
+    pub(crate) fn admission(self, so_far: Identity, greeting: Greeting, anonymous: bool) -> Admission {
+        if let Some(why) = self.error {
+            return Admission::Refuse(why);
+        }
+        let identity = self.identity(so_far);
+        if identity.name().is_none() && !anonymous {
+            return Admission::Refuse(Refused::new(Code::Unauthorized, "the application does not know who this is"));
+        }
+        if identity.until.is_some_and(|until| until.saturating_mul(1_000) <= clock::wall_ms()) {
+            return Admission::Refuse(Refused::new(Code::Unauthorized, "the session has ended"));
+        }
+        let greeting = move |socket: &mut Socket<'_>| {
+            greeting(socket);
+            if let Err(running) = actions::run(socket, self.into_actions(None), Handled::Yes) {
+                socket.hold_events(running);
+            }
+        };
+        Admission::Welcome(identity, Box::new(greeting))
+    }
+
+    /// The reply to `join` or `publish`. The decision takes effect after the reply's actions.
+    pub(crate) fn decision(self, socket: &mut Socket<'_>) -> Decision {
+        if let Some(why) = &self.error {
+            self.dismiss(socket);
+            return Decision::Refuse(why.clone());
+        }
+        let decision = if self.allow == Some(true) { Decision::Allow } else { Decision::Default };
+        self.set_identity(socket);
+        actions::run(socket, self.into_actions(None), decision).unwrap_or_else(Decision::Later)
+    }
+
+    /// The reply to an event. `default` makes the acknowledgement if the reply has none.
+    pub(crate) fn answer(
+        self,
+        socket: &mut Socket<'_>,
+        ack: Option<Ack>,
+        default: fn(&Socket<'_>) -> String,
+    ) -> Handled {
+        if let Some(why) = &self.error {
+            socket.refuse(ack, why);
+            self.dismiss(socket);
+            return Handled::Yes;
+        }
+        self.set_identity(socket);
+        let ack = ack.map(|ack| Action::Ack(ack, self.ack.clone(), default));
+        actions::run(socket, self.into_actions(ack), Handled::Yes).unwrap_or_else(Handled::Later)
+    }
+
+    fn identity(&self, so_far: Identity) -> Identity {
+        let Identity { user, info, data, grant, until } = so_far;
+        Identity {
+            user: self.user.as_deref().map(Into::into).or(user),
+            info: self.info.clone().or(info),
+            data: self.data.clone().or(data),
+            grant,
+            until: self.expires_at.or(until),
+        }
+    }
+
+    /// Updates the socket's identity with the fields that the reply has.
+    fn set_identity(&self, socket: &mut Socket<'_>) {
+        let so_far = socket.identity().cloned().unwrap_or_default();
+        if self.user.is_some() || self.info.is_some() || self.expires_at.is_some() {
+            socket.set_identity(self.identity(so_far));
+        } else if let Some(data) = &self.data {
+            socket.set_data(Some(data.clone()));
+        }
+    }
+
+    /// The order of the fields is fixed, because many JSON encoders sort keys. Each list keeps its own order.
+    fn into_actions(self, ack: Option<Action>) -> VecDeque<Action> {
+        let leave = self.leave.into_iter().flatten().map(Action::Leave);
+        let join = self.join.into_iter().flatten().map(Action::Join);
+        let emit = self.emit.into_iter().flatten().filter_map(Emit::into_action);
+        let disconnect = (self.disconnect == Some(true)).then_some(Action::Disconnect);
+        leave.chain(join).chain(emit).chain(ack).chain(disconnect).collect()
+    }
+
+    fn dismiss(&self, socket: &mut Socket<'_>) {
+        if self.disconnect == Some(true) {
+            actions::disconnect(socket);
+        }
+    }
+}
+
+impl Emit {
+    /// `None` for an empty `to`: it has no recipients, whereas a broadcast without rooms would reach the whole namespace.
+    fn into_action(self) -> Option<Action> {
+        let (event, args) = (self.event, self.args.unwrap_or_else(|| Args::text("[]")));
+        let Some(mut to) = self.to else { return Some(Action::Emit { event, args }) };
+        let mut except = self.except.unwrap_or_default();
+        // An empty name is the zero value of a string in Go, and matches no room.
+        to.retain(|room| !room.is_empty());
+        except.retain(|room| !room.is_empty());
+        (!to.is_empty()).then_some(Action::Publish { to, except, event, args })
+    }
+}
+
+/// Reads a JSON array, with binary values as `{"$base64": "…"}`.
+fn args<'de, D: Deserializer<'de>>(from: D) -> Result<Option<Args>, D::Error> {
+    let Some(array) = Option::<Box<RawValue>>::deserialize(from)? else { return Ok(None) };
+    if !array.get().starts_with('[') {
+        return Err(D::Error::custom("`ack` and `args` must be arrays"));
+    }
+    envelope::from_text(Box::<str>::from(array).into_string().into()).map(Some).map_err(D::Error::custom)
+}
+
+/// Reads one name or a list of names; `null` in a list is skipped.
+fn names<'de, D: Deserializer<'de>>(from: D) -> Result<Option<Vec<Name>>, D::Error> {
+    let Some(value) = Option::<Value>::deserialize(from)? else { return Ok(None) };
+    let values = if let Value::Array(values) = value { values } else { vec![value] };
+    let names = values.into_iter().filter(|value| !value.is_null()).map(Name::deserialize);
+    names.collect::<Result<_, _>>().map(Some).map_err(D::Error::custom)
+}
+
+/// Reads Unix seconds, which may have a fraction.
+fn seconds<'de, D: Deserializer<'de>>(from: D) -> Result<Option<u64>, D::Error> {
+    let Some(number) = Option::<serde_json::Number>::deserialize(from)? else { return Ok(None) };
+    let whole = || std::time::Duration::try_from_secs_f64(number.as_f64()?).ok().map(|time| time.as_secs());
+    number.as_u64().or_else(whole).map(Some).ok_or_else(|| D::Error::custom("`expires_at` must be Unix seconds"))
+}
+
+/// Reads `{code, message}`, or a message alone.
+fn refusal<'de, D: Deserializer<'de>>(from: D) -> Result<Option<Refused>, D::Error> {
+    #[derive(Deserialize)]
+    #[serde(untagged, expecting = "`error` must be a message or an object with `code` and `message`")]
+    enum Error {
+        Message(String),
+        Object { code: Option<Name>, message: Option<String> },
+    }
+    let (code, message) = match Option::deserialize(from)? {
+        None => return Ok(None),
+        Some(Error::Message(message)) => (None, Some(message)),
+        Some(Error::Object { code, message }) => (code, message),
+    };
+    let code = code.map_or_else(|| Code::Forbidden.as_str().to_owned(), String::from);
+    Ok(Some(Refused::own(code, message.unwrap_or_else(|| "refused by the application".to_owned()))))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn parse(body: &str) -> Result<Answer, serde_json::Error> {
+        Answer::parse(StatusCode::CREATED, body.as_bytes())
+    }
+
+    #[test]
+    fn every_way_to_send_nothing_is_an_empty_reply() {
+        let nulls = r#"{"ack":null,"emit":null,"join":null,"leave":null,"user":null,"info":null,"expires_at":null,
+            "data":null,"allow":null,"error":null,"disconnect":null}"#;
+        for body in ["", " \r\n", "null", "[]", "{}", "\u{feff}{}", "Created", nulls] {
+            assert_eq!(format!("{:?}", parse(body).unwrap()), format!("{:?}", Answer::default()), "{body}");
+        }
+    }
+
+    #[test]
+    fn what_may_be_a_refusal_is_never_a_success() {
+        for body in ["false", "Forbidden", "<html>", "[null]", r#"{"eror":{}}"#, r#"{"join":[true]}"#, r#"{"error":1}"#]
+        {
+            assert!(parse(body).is_err(), "{body}");
+        }
+        for (error, code) in [(r#""no""#, "forbidden"), ("{}", "forbidden"), (r#"{"code":403,"detail":1}"#, "403")] {
+            assert_eq!(parse(&format!(r#"{{"error":{error}}}"#)).unwrap().error.unwrap().code.as_str(), code);
+        }
+    }
+
+    #[test]
+    fn numbers_are_names_and_times_may_have_a_fraction() {
+        let answer = parse(r#"{"user":7,"join":[1,null,"a"],"leave":2,"expires_at":1700000000.75}"#).unwrap();
+        assert_eq!((answer.user.as_deref(), answer.expires_at), (Some("7"), Some(1_700_000_000)));
+        let rooms: Vec<String> =
+            [answer.join, answer.leave].into_iter().flatten().flatten().map(String::from).collect();
+        assert_eq!(rooms, ["1", "a", "2"]);
+    }
+}

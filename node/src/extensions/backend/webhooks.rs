@@ -1,0 +1,167 @@
+//! Webhooks: the application is told what has happened, some time later and several events at once (`interface.md` 2).
+//!
+//! Invariants:
+//! - the application is told of a socket when another node knows of it too, which will tell its end if this one cannot (`will`);
+//! - a queued event is sent until the backend replies with a 2xx, unless the backend rejects that very event (`delivery`); its `id`
+//!   identifies a duplicate;
+//! - the events of one node are sent in the order in which they were queued, one request at a time;
+//! - the queue is bounded in bytes (`budget`). An event that does not fit is dropped, and the next request reports how many were.
+
+mod delivery;
+
+use std::{
+    sync::{
+        Arc,
+        atomic::{AtomicU64, Ordering},
+    },
+    time::Duration,
+};
+
+use bytestring::ByteString;
+use tokio::{
+    sync::mpsc,
+    time::{Instant, sleep},
+};
+
+use super::{Call, Courier, backup_node::Wills, budget::Budget, socket_backup::Will};
+use crate::{
+    config::{Config, Words},
+    metrics::{Webhook, WebhookResult},
+    util::{
+        clock,
+        http_client::{Client, Limits},
+        log_limit::warn_limited,
+    },
+};
+use delivery::Delivery;
+
+/// How long the application may take to say that it has them.
+const PATIENCE: Duration = Duration::from_secs(10);
+/// What it says is of no interest.
+const ANSWER_BYTES_MAX: usize = 64 * 1024;
+
+/// The queue of a node's webhook events.
+pub(crate) struct Webhooks {
+    wanted: Words<Webhook>,
+    courier: Arc<Courier>,
+    queue: mpsc::UnboundedSender<Event>,
+    will: Will,
+    pub(super) wills: Wills,
+    /// What the events weigh that are not delivered.
+    budget: Budget,
+    /// Dropped events that no accepted request has reported yet.
+    lost: AtomicU64,
+}
+
+/// Something to tell.
+pub(crate) struct Event {
+    call: Call<Webhook>,
+    /// The socket whose end it is.
+    end_of: Option<ByteString>,
+}
+
+impl From<Call<Webhook>> for Event {
+    fn from(call: Call<Webhook>) -> Event {
+        Event { call, end_of: None }
+    }
+}
+
+impl Event {
+    /// It is the end of this socket.
+    pub(crate) fn ending(self, socket: &ByteString) -> Event {
+        Event { end_of: Some(socket.clone()), ..self }
+    }
+}
+
+impl Webhooks {
+    pub(super) fn start(config: &Config, courier: &Arc<Courier>) -> Result<Option<Arc<Webhooks>>, String> {
+        let (backend, webhooks) = (&config.backend, &config.backend.webhooks);
+        let Some(url) = &webhooks.url else { return Ok(None) };
+        let limits = Limits { timeout: PATIENCE, answer_bytes: ANSWER_BYTES_MAX, concurrency: 1 };
+        let client =
+            Client::new(url, backend.ca_file.as_deref(), limits).map_err(|why| format!("backend.ca_file: {why}"))?;
+        let (queue, events) = mpsc::unbounded_channel();
+        let webhooks = Arc::new(Webhooks {
+            wanted: webhooks.events.clone(),
+            courier: courier.clone(),
+            queue,
+            will: Will::new(),
+            wills: Wills::default(),
+            budget: Budget::default(),
+            lost: AtomicU64::new(0),
+        });
+        let deliverer = webhooks.clone();
+        courier.spawn(async move { Delivery::new(&deliverer, client).run(events).await });
+        Ok(Some(webhooks))
+    }
+
+    /// Whether anybody wants to hear of this.
+    pub(crate) fn wants(&self, kind: Webhook) -> bool {
+        self.wanted.has(kind)
+    }
+
+    /// A socket is there whose end will be told, if not by this node.
+    pub(crate) fn expect_end(&self, socket: &ByteString, namespace: &ByteString, user: Option<&str>) {
+        if self.wants(Webhook::Disconnected) {
+            self.will.add(socket, namespace, user);
+        }
+    }
+
+    pub(super) fn will(&self) -> &Will {
+        &self.will
+    }
+
+    /// An event that happens now. `id` is its name if several nodes may tell of it.
+    pub(crate) fn event(&self, kind: Webhook, namespace: &str, id: Option<&str>) -> Call<Webhook> {
+        let id = id.map_or_else(|| self.courier.name(), str::to_owned);
+        let event = Call::new(kind, namespace).text("id", &id).text("node", &self.courier.node);
+        event.json("time_ms", &clock::wall_ms().to_string())
+    }
+
+    /// Takes events, as far as there is room for them.
+    pub(crate) fn tell(&self, events: impl Iterator<Item = Event>) {
+        for event in events {
+            if self.budget.reserve(event.call.weight()) {
+                // The other end lives as long as the process.
+                let _ = self.queue.send(event);
+                continue;
+            }
+            warn_limited!("the webhook queue is full because backend.webhooks.url is not keeping up; dropping events");
+            self.lost.fetch_add(1, Ordering::Relaxed);
+            self.courier.metrics.webhook_events.of(WebhookResult::Lost).inc();
+            self.will.strike(event.end_of.iter());
+        }
+        self.show_waiting();
+    }
+
+    /// Waits until everything is delivered, or until then.
+    pub(crate) async fn finish(&self, patience: Duration) {
+        let until = Instant::now() + patience;
+        while self.budget.used() > 0 && Instant::now() < until {
+            sleep(Duration::from_millis(20)).await;
+        }
+        if self.budget.used() > 0 {
+            tracing::warn!(
+                bytes = self.budget.used(),
+                "stopping with events that backend.webhooks.url has not accepted"
+            );
+        }
+        // What was told need not be told by others.
+        self.will.settled().await;
+    }
+
+    /// Accounts for a queued event that was delivered or dropped.
+    fn retire(&self, event: &Event, result: WebhookResult) {
+        if event.end_of.is_some() {
+            self.will.strike(event.end_of.iter());
+        }
+        self.courier.metrics.webhook_events.of(result).inc();
+        self.budget.release(event.call.weight());
+        self.show_waiting();
+    }
+
+    fn show_waiting(&self) {
+        let waiting = i64::try_from(self.budget.used()).unwrap_or(i64::MAX);
+        self.courier.metrics.webhook_waiting_bytes.set(waiting);
+    }
+}

@@ -1,0 +1,364 @@
+//! The built-in events: `room:join`, `room:leave`, `room:publish`, `room:history`, `room:presence` and, where tokens are taken,
+//! `auth:refresh` (`interface.md` 1.1), around the handler of the embedding program.
+//!
+//! Invariants: it is a handler like any other, written on what every handler has; every event that asks for an answer gets
+//! one, a refusal names what is wrong with which field; an event's arguments are validated whole before anything changes.
+
+use std::{str::FromStr, sync::Arc};
+
+use serde_json::json;
+
+use crate::{
+    config::{Class, Relay},
+    policy::Action,
+    shard::handler::{
+        Ack, Admission, Decision, Departure, Event, Handled, Handler, Handshake, ID_BYTES_MAX, Join, Later, Layer,
+        Message, Node, Page, Publish, Refused, Socket,
+    },
+    state::{auth::BadToken, settings::Live},
+    util::{envelope, names::Names},
+};
+
+mod args;
+mod fields;
+mod permission;
+
+use args::{HistoryArgs, JoinArgs, PublishArgs, Replay, publish_args, relayed, room_of, token_of, with_past};
+use permission::{Unmet, is_own};
+
+/// The event that brings a newer token. Its name does not follow `socketio.builtin_prefix`.
+pub(crate) const REFRESH: &str = "auth:refresh";
+
+/// The events about rooms that are handled here.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Verb {
+    Join,
+    Leave,
+    Publish,
+    History,
+    Presence,
+}
+
+impl FromStr for Verb {
+    type Err = ();
+
+    fn from_str(name: &str) -> Result<Verb, ()> {
+        match name {
+            "join" => Ok(Verb::Join),
+            "leave" => Ok(Verb::Leave),
+            "publish" => Ok(Verb::Publish),
+            "history" => Ok(Verb::History),
+            "presence" => Ok(Verb::Presence),
+            _ => Err(()),
+        }
+    }
+}
+
+/// See the module.
+#[derive(Clone)]
+pub(crate) struct Builtin {
+    names: Names,
+    live: Live,
+    program: Arc<dyn Handler>,
+}
+
+impl Builtin {
+    /// The built-in events in front of a program's own.
+    pub(crate) fn new(names: Names, live: Live, program: Arc<dyn Handler>) -> Builtin {
+        Builtin { names, live, program }
+    }
+
+    fn verb(&self, event: &str) -> Option<Verb> {
+        event.strip_prefix(self.names.builtin_prefix())?.parse().ok()
+    }
+
+    /// Does what a client asks for; `decided` is what the program said to it, if it was asked already.
+    fn handle(
+        &self,
+        verb: Verb,
+        socket: &mut Socket<'_>,
+        event: &Event<'_>,
+        ack: Option<Ack>,
+        decided: Option<Decision>,
+    ) -> Handled {
+        let mut ack = ack;
+        let done = match verb {
+            Verb::Join => self.join(socket, event, &mut ack, decided),
+            Verb::Publish => self.publish(socket, event, &mut ack, decided),
+            Verb::Leave => self.leave(socket, event, &mut ack).map_err(Unmet::Refused),
+            Verb::History => self.history(socket, event, &mut ack).map_err(Unmet::Refused),
+            Verb::Presence => self.presence(socket, event, &mut ack).map_err(Unmet::Refused),
+        };
+        match done {
+            Ok(()) => Handled::Yes,
+            Err(Unmet::Refused(why)) => {
+                socket.refuse(ack, &why);
+                Handled::Yes
+            }
+            Err(Unmet::Undecided(later)) => {
+                let (this, event) = (self.clone(), event.kept());
+                Handled::Later(
+                    later.map(move |socket, decision| this.handle(verb, socket, &event.shown(), ack, Some(decision))),
+                )
+            }
+        }
+    }
+
+    fn join(
+        &self,
+        socket: &mut Socket<'_>,
+        event: &Event<'_>,
+        ack: &mut Option<Ack>,
+        decided: Option<Decision>,
+    ) -> Result<(), Unmet> {
+        let JoinArgs { room, history, replay, presence, positions } = JoinArgs::read(event)?;
+        self.check_room(socket, &room)?;
+        if history.is_some() {
+            self.check_history(socket)?;
+        }
+        if presence {
+            self.check_presence(socket)?;
+        }
+        let wants_history = history.is_some();
+        let join = with_past(Join::new(&room), history)?;
+        let decision = decided.unwrap_or_else(|| self.program.on_join(socket, &room));
+        self.may_join(socket, decision, &room, wants_history, presence)?;
+        let join = if replay == Some(Replay::Events) { join.replayed() } else { join };
+        let join = if presence { join.present() } else { join };
+        let join = if positions { join.positions() } else { join };
+        socket.join(join.asked())?.answer(ack.take());
+        Ok(())
+    }
+
+    fn leave(&self, socket: &mut Socket<'_>, event: &Event<'_>, ack: &mut Option<Ack>) -> Result<(), Refused> {
+        let room = room_of(event)?;
+        self.check_room(socket, &room)?;
+        if is_own(socket, &room) {
+            return Err(Refused::forbidden("room: is one's own, and cannot be left"));
+        }
+        socket.leave(&room);
+        socket.settled().answer(ack.take());
+        Ok(())
+    }
+
+    fn publish(
+        &self,
+        socket: &mut Socket<'_>,
+        event: &Event<'_>,
+        ack: &mut Option<Ack>,
+        decided: Option<Decision>,
+    ) -> Result<(), Unmet> {
+        // First of all: a flood is not read, and no backend is asked about it.
+        socket.check_in_time()?;
+        let PublishArgs { room, room_is_null, event: name, args, echo, volatile, id } = PublishArgs::read(event)?;
+        if room_is_null {
+            self.may(socket, "", Action::Broadcast)?;
+            return Err(Refused::bad_request("room: is null; leave it out to publish to the whole namespace").into());
+        }
+        if let Some(room) = &room {
+            self.names.room(room).map_err(Refused::bad_request)?;
+        }
+        self.names.event(&name).map_err(Refused::bad_request)?;
+        let id = id.unwrap_or_default();
+        if id.len() > ID_BYTES_MAX {
+            return Err(Refused::bad_request(format!("id: at most {ID_BYTES_MAX} bytes")).into());
+        }
+        // What goes to a whole namespace has no order and no history either.
+        let volatile =
+            volatile || room.is_none() || self.live.load().policy.class(socket.namespace()) == Class::Ephemeral;
+        if volatile && !id.is_empty() {
+            let why = "id: a message without history is not remembered, so its id would mean nothing";
+            return Err(Refused::bad_request(why).into());
+        }
+        let args = publish_args(event, args)?;
+        let publish = Publish { room: room.as_deref(), event: &name, args: &args, volatile };
+        let decision = decided.unwrap_or_else(|| self.program.on_publish(socket, &publish));
+        self.may_publish(socket, decision, publish.room)?;
+        let mut broadcast = socket.broadcast().id(&id).numeric_event(name.is_numeric());
+        if let Some(room) = &room {
+            broadcast = broadcast.to(room);
+        }
+        if echo {
+            broadcast = broadcast.echo();
+        }
+        if volatile {
+            broadcast = broadcast.volatile();
+        }
+        broadcast.publish_read(&name, &args)?.answer(ack.take());
+        Ok(())
+    }
+
+    fn history(&self, socket: &mut Socket<'_>, event: &Event<'_>, ack: &mut Option<Ack>) -> Result<(), Refused> {
+        let HistoryArgs { room, limit, since, epoch, reverse } = HistoryArgs::read(event)?;
+        self.check_room(socket, &room)?;
+        self.check_history(socket)?;
+        let page = Page::asked(limit, (since, epoch.as_deref()), reverse)?;
+        self.may(socket, &room, Action::History)?;
+        socket.history(&room, page)?.answer(ack.take());
+        Ok(())
+    }
+
+    fn presence(&self, socket: &mut Socket<'_>, event: &Event<'_>, ack: &mut Option<Ack>) -> Result<(), Refused> {
+        let room = room_of(event)?;
+        self.check_room(socket, &room)?;
+        self.check_presence(socket)?;
+        self.may(socket, &room, Action::Presence)?;
+        socket.presence(&room)?.answer(ack.take());
+        Ok(())
+    }
+
+    /// What becomes of an event that is not built in, where the rooms of its sender get what nobody handles.
+    fn relayed(&self, handled: Handled, socket: &mut Socket<'_>, event: &Event<'_>) -> Handled {
+        match handled {
+            Handled::Yes => Handled::Yes,
+            Handled::No(mut ack) => {
+                if let Err(why) = self.relay(socket, event, &mut ack) {
+                    socket.refuse(ack, &why);
+                }
+                Handled::Yes
+            }
+            Handled::Later(later) => {
+                let (this, event) = (self.clone(), event.kept());
+                Handled::Later(later.map(move |socket, handled| this.relayed(handled, socket, &event.shown())))
+            }
+        }
+    }
+
+    /// Takes a socket into the rooms that its client's token names. It may be back in them already.
+    fn enter_granted(socket: &mut Socket<'_>) {
+        let Some(grant) = socket.grant().cloned() else { return };
+        for room in grant.rooms.iter() {
+            if socket.is_in(room) {
+                continue;
+            }
+            if let Err(error) = socket.join(Join::new(room).asked()) {
+                tracing::debug!(%error, "a room that a token names was not joined");
+            }
+        }
+    }
+
+    /// Gives an event that nobody handled to the rooms of its sender, as far as it may publish to them.
+    fn relay(&self, socket: &mut Socket<'_>, event: &Event<'_>, ack: &mut Option<Ack>) -> Result<(), Refused> {
+        self.names.event(event.name()).map_err(Refused::bad_request)?;
+        let args = relayed(event)?;
+        let rooms: Vec<String> = socket.rooms().into_iter().map(str::to_owned).collect();
+        let permitted = |room: &String| self.may(socket, room, Action::Publish).is_ok();
+        let allowed: Vec<&String> = rooms.iter().filter(|room| permitted(room)).collect();
+        if allowed.is_empty() {
+            // Who is in no room is heard by nobody; who may publish to none of its rooms is told so.
+            rooms.first().map_or(Ok(()), |room| self.may(socket, room, Action::Publish))?;
+            return done(socket, ack);
+        }
+        let broadcast = socket.broadcast().volatile().numeric_event(event.has_numeric_name());
+        let broadcast = allowed.iter().fold(broadcast, |broadcast, room| broadcast.to(room));
+        broadcast.publish_read(event.name(), &args)?.answer(ack.take());
+        Ok(())
+    }
+}
+
+impl Handler for Builtin {
+    fn layer(&self) -> Layer {
+        self.program.layer()
+    }
+
+    fn headers(&self) -> &'static [&'static str] {
+        self.program.headers()
+    }
+
+    fn on_start(&self, node: &Node) {
+        self.program.on_start(node);
+    }
+
+    fn accepts(&self, namespace: &str) -> bool {
+        self.live.load().policy.has(namespace) && self.program.accepts(namespace)
+    }
+
+    fn admit(&self, client: &Handshake<'_>) -> Admission {
+        let Some((saved, fetch)) = client.gate.defer(client) else { return self.program.admit(client) };
+        let program = self.program.clone();
+        Admission::Later(Later::new(fetch, move |socket, fetched| match fetched {
+            Ok(()) => program.admit(&saved.restore(socket.gate())),
+            Err(why) => {
+                // The token may be valid. A stock client gives up after a CONNECT_ERROR, but reconnects after a close.
+                socket.close();
+                Admission::Refuse(why.into())
+            }
+        }))
+    }
+
+    fn on_connect(&self, socket: &mut Socket<'_>, auth: Option<&str>) {
+        Self::enter_granted(socket);
+        self.program.on_connect(socket, auth);
+    }
+
+    fn on_event(&self, socket: &mut Socket<'_>, event: &Event<'_>, ack: Option<Ack>) -> Handled {
+        if event.name() == REFRESH && socket.takes_tokens() {
+            return refresh(socket, event, ack);
+        }
+        if let Some(verb) = self.verb(event.name()) {
+            return self.handle(verb, socket, event, ack, None);
+        }
+        let handled = self.program.on_event(socket, event, ack);
+        match self.live.load().policy.relay(socket.namespace()) {
+            Relay::SenderRooms => self.relayed(handled, socket, event),
+            Relay::Off => handled,
+        }
+    }
+
+    fn on_join(&self, socket: &mut Socket<'_>, room: &str) -> Decision {
+        self.program.on_join(socket, room)
+    }
+
+    fn on_return(&self, socket: &mut Socket<'_>, room: &str) -> Decision {
+        let decision = self.program.on_return(socket, room);
+        self.settled(decision, socket, room)
+    }
+
+    fn on_publish(&self, socket: &mut Socket<'_>, publish: &Publish<'_>) -> Decision {
+        self.program.on_publish(socket, publish)
+    }
+
+    fn on_disconnect(&self, socket: &mut Socket<'_>, why: Departure) {
+        self.program.on_disconnect(socket, why);
+    }
+
+    fn on_message(&self, message: Message) -> Option<Message> {
+        self.program.on_message(message)
+    }
+}
+
+/// Handles `auth:refresh`. A token with an unknown key waits for the issuer's keys.
+fn refresh(socket: &mut Socket<'_>, event: &Event<'_>, ack: Option<Ack>) -> Handled {
+    let token = token_of(event);
+    let fetch = token.as_ref().ok().and_then(|token| socket.gate().fetch_key_for(token, token.len()));
+    let finish = move |socket: &mut Socket<'_>, fetched: Result<(), BadToken>| {
+        let mut ack = ack;
+        let done = token.and_then(|token| {
+            fetched?;
+            socket.refresh(&token)?;
+            let answer = json!({"ok": true, "expires_at": socket.expires_at()});
+            answered(socket, &mut ack, &answer.to_string())
+        });
+        if let Err(why) = done {
+            socket.refuse(ack, &why);
+        }
+        Handled::Yes
+    };
+    match fetch {
+        Some(fetch) => Handled::Later(Later::new(fetch, finish)),
+        None => finish(socket, Ok(())),
+    }
+}
+
+/// Answers that all went well.
+fn done(socket: &mut Socket<'_>, ack: &mut Option<Ack>) -> Result<(), Refused> {
+    answered(socket, ack, r#"{"ok":true}"#)
+}
+
+/// Answers with an object, if an answer is wanted.
+fn answered(socket: &mut Socket<'_>, ack: &mut Option<Ack>, object: &str) -> Result<(), Refused> {
+    match ack.take() {
+        Some(ack) => Ok(socket.ack(ack, &envelope::answer(object, Vec::new()))?),
+        None => Ok(()),
+    }
+}

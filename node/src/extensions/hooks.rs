@@ -1,0 +1,213 @@
+//! Hooks: what a program leaves open is put to the backend (`interface.md` 2, decision 13).
+//!
+//! Invariants: it is a handler like any other, around that of the embedding program, whose word comes first; the backend is
+//! asked about what `backend.hooks` names and nothing else; where the backend has no opinion the configuration decides.
+
+use std::sync::Arc;
+
+use serde_json::{Map, Value, value::RawValue};
+
+use crate::{
+    extensions::{
+        backend::{Answer, Backend, Call, Failure},
+        builtin::REFRESH,
+    },
+    metrics::Hook,
+    shard::handler::{
+        Ack, Admission, Decision, Departure, Event, Greeting, Handled, Handler, Handshake, Later, Layer, Message, Node,
+        Publish, Socket,
+    },
+    state::settings::Live,
+    util::envelope,
+};
+
+/// The handler that calls the backend.
+#[derive(Clone)]
+pub(crate) struct Hooks {
+    backend: Arc<Backend>,
+    live: Live,
+    program: Arc<dyn Handler>,
+}
+
+impl Hooks {
+    pub(crate) fn new(backend: Arc<Backend>, live: Live, program: Arc<dyn Handler>) -> Hooks {
+        Hooks { backend, live, program }
+    }
+
+    fn ask(&self, call: Call<Hook>) -> impl Future<Output = Result<Answer, Failure>> + use<> {
+        self.backend.ask(call, self.live.load().session.max_payload)
+    }
+
+    /// Whether a client may enter whom the program lets in.
+    fn admission(&self, admission: Admission, call: Call<Hook>) -> Admission {
+        let (identity, greeting) = match admission {
+            Admission::Admit(identity) => (identity, Box::new(|_: &mut Socket<'_>| {}) as Greeting),
+            Admission::Welcome(identity, greeting) => (identity, greeting),
+            refused @ Admission::Refuse(_) => return refused,
+            Admission::Later(later) => {
+                let hooks = self.clone();
+                return Admission::Later(later.map(move |_, admission| hooks.admission(admission, call)));
+            }
+        };
+        let asked = self.ask(call.maybe("user", identity.name()));
+        let anonymous = self.backend.admits_anonymous();
+        Admission::Later(Later::new(asked, move |socket, answer| match answer {
+            Ok(answer) => answer.admission(identity, greeting, anonymous),
+            Err(failure) => {
+                // A stock client gives up after a CONNECT_ERROR, but reconnects after a closed connection.
+                if failure.is_temporary() {
+                    socket.close();
+                }
+                Admission::Refuse(failure.refusal())
+            }
+        }))
+    }
+
+    /// What the backend says where the program has no opinion.
+    fn decision(&self, decision: Decision, call: Call<Hook>) -> Decision {
+        match decision {
+            Decision::Default => Decision::Later(Later::new(self.ask(call), |socket, answer| match answer {
+                Ok(answer) => answer.decision(socket),
+                Err(failure) => Decision::Refuse(failure.refusal()),
+            })),
+            Decision::Later(later) => {
+                let hooks = self.clone();
+                Decision::Later(later.map(move |_, decision| hooks.decision(decision, call)))
+            }
+            decided @ (Decision::Allow | Decision::Refuse(_)) => decided,
+        }
+    }
+
+    /// Has the backend handle what the program does not; `silent` is the acknowledgement if it says nothing about that.
+    fn handled(&self, handled: Handled, silent: fn(&Socket<'_>) -> String, call: Call<Hook>) -> Handled {
+        match handled {
+            Handled::No(ack) => {
+                let asked = self.ask(call.json("ack", if ack.is_some() { "true" } else { "false" }));
+                Handled::Later(Later::new(asked, move |socket, answer| match answer {
+                    Ok(answer) => answer.answer(socket, ack, silent),
+                    Err(failure) => {
+                        socket.refuse(ack, &failure.refusal());
+                        Handled::Yes
+                    }
+                }))
+            }
+            Handled::Later(later) => {
+                let hooks = self.clone();
+                Handled::Later(later.map(move |_, handled| hooks.handled(handled, silent, call)))
+            }
+            Handled::Yes => Handled::Yes,
+        }
+    }
+
+    fn joined(&self, decision: Decision, socket: &Socket<'_>, room: &str) -> Decision {
+        if !self.backend.decides(Hook::Join) || decision.is_final() {
+            return decision;
+        }
+        self.decision(decision, about(Hook::Join, socket).text("room", room))
+    }
+}
+
+/// A question about a socket, with what is known of it.
+fn about(hook: Hook, socket: &Socket<'_>) -> Call<Hook> {
+    let call = Call::new(hook, socket.namespace()).text("socket", socket.id());
+    call.maybe("user", socket.user()).value("data", socket.data())
+}
+
+/// The client's query parameters as an object. A repeated parameter becomes an array, as in `socket.handshake.query`.
+fn query(client: &Handshake<'_>) -> Value {
+    let mut query = Map::new();
+    for (name, value) in client.query() {
+        let entry = query.entry(name).or_insert(Value::Null);
+        *entry = match entry.take() {
+            Value::Array(mut values) => {
+                values.push(value.into());
+                values.into()
+            }
+            Value::String(first) => vec![first, value].into(),
+            Value::Null | Value::Bool(_) | Value::Number(_) | Value::Object(_) => value.into(),
+        };
+    }
+    query.into()
+}
+
+/// What a client is told whose session goes on.
+fn refreshed(socket: &Socket<'_>) -> String {
+    let until = socket.expires_at().map(|at| format!(r#","expires_at":{at}"#)).unwrap_or_default();
+    format!(r#"[{{"ok":true{until}}}]"#)
+}
+
+impl Handler for Hooks {
+    fn layer(&self) -> Layer {
+        self.program.layer()
+    }
+
+    fn headers(&self) -> &'static [&'static str] {
+        self.program.headers()
+    }
+
+    fn on_start(&self, node: &Node) {
+        self.program.on_start(node);
+    }
+
+    fn accepts(&self, namespace: &str) -> bool {
+        self.program.accepts(namespace)
+    }
+
+    fn admit(&self, client: &Handshake<'_>) -> Admission {
+        let admission = self.program.admit(client);
+        if !self.backend.decides(Hook::Connect) || matches!(admission, Admission::Refuse(_)) {
+            return admission;
+        }
+        let shown = self.backend.headers().iter();
+        let shown = shown.filter_map(|name| Some((name.clone(), client.header(name)?.into())));
+        let headers = Value::Object(shown.collect()).to_string();
+        let call = Call::new(Hook::Connect, client.namespace).text("socket", client.socket).json("headers", &headers);
+        let call = call.text("address", &client.address.to_string()).json("auth", client.auth.unwrap_or("{}"));
+        self.admission(admission, call.json("query", &query(client).to_string()))
+    }
+
+    fn on_connect(&self, socket: &mut Socket<'_>, auth: Option<&str>) {
+        self.program.on_connect(socket, auth);
+    }
+
+    fn on_event(&self, socket: &mut Socket<'_>, event: &Event<'_>, ack: Option<Ack>) -> Handled {
+        let handled = self.program.on_event(socket, event, ack);
+        let hook = if event.name() == REFRESH { Hook::Refresh } else { Hook::Event };
+        if !self.backend.decides(hook) || matches!(handled, Handled::Yes) {
+            return handled;
+        }
+        if hook == Hook::Refresh {
+            let auth = event.first::<&RawValue>().map_or("null", RawValue::get);
+            return self.handled(handled, refreshed, about(hook, socket).json("auth", auth));
+        }
+        let call = about(hook, socket).event(event);
+        self.handled(handled, |_| "[]".to_owned(), call)
+    }
+
+    fn on_join(&self, socket: &mut Socket<'_>, room: &str) -> Decision {
+        let decision = self.program.on_join(socket, room);
+        self.joined(decision, socket, room)
+    }
+
+    fn on_return(&self, socket: &mut Socket<'_>, room: &str) -> Decision {
+        let decision = self.program.on_return(socket, room);
+        self.joined(decision, socket, room)
+    }
+
+    fn on_publish(&self, socket: &mut Socket<'_>, publish: &Publish<'_>) -> Decision {
+        let decision = self.program.on_publish(socket, publish);
+        if !self.backend.decides(Hook::Publish) || decision.is_final() {
+            return decision;
+        }
+        let call = about(Hook::Publish, socket).maybe("room", publish.room);
+        self.decision(decision, call.text("event", publish.event).json("args", &envelope::to_text(publish.args)))
+    }
+
+    fn on_disconnect(&self, socket: &mut Socket<'_>, why: Departure) {
+        self.program.on_disconnect(socket, why);
+    }
+
+    fn on_message(&self, message: Message) -> Option<Message> {
+        self.program.on_message(message)
+    }
+}

@@ -1,0 +1,181 @@
+//! Publishes the messages that the leading node receives from Redis.
+//!
+//! Writers to Redis are not trusted: names, sizes and depths have the limits of clients, and what breaks them is counted, logged
+//! and dropped. Messages to one room are published in the order in which they came. Unacknowledged publishes are bounded; at the
+//! bound the bridge stops reading, and messages wait in Redis.
+
+use std::{borrow::Cow, collections::VecDeque};
+
+use bytes::Bytes;
+use bytestring::ByteString;
+use protocol::socketio::{Broadcast, DecodeError, DecoderLimits};
+
+use super::{Bridge, plain, recipients::Recipients};
+use crate::{
+    metrics::BridgeDrop,
+    shard::handler::{Event, Published, Reply},
+    util::log_limit::{excerpt, warn_limited},
+};
+
+/// Unacknowledged publishes, one per room of a message. A single message may exceed this and the next limit.
+const OPEN_COPIES_MAX: usize = 1_024;
+/// Their bytes.
+const OPEN_BYTES_MAX: usize = 16 * 1024 * 1024;
+/// Bytes that have been read from Redis but not yet published.
+const KEPT_BYTES_MAX: usize = 16 * 1024 * 1024;
+/// Bytes that a message may have besides its event, mostly for the names of rooms.
+const ENVELOPE_BYTES_MAX: usize = 1024 * 1024;
+
+/// The messages between Redis and their rooms.
+pub(super) struct Inbound<'b> {
+    pub(super) bridge: &'b Bridge,
+    /// Messages and requests with their channels, in the order in which they came.
+    kept: VecDeque<(ByteString, Bytes)>,
+    kept_bytes: usize,
+    /// Unacknowledged messages, in the same order.
+    open: VecDeque<Open>,
+    open_copies: usize,
+    open_bytes: usize,
+}
+
+struct Open {
+    outcome: Reply<Published>,
+    copies: usize,
+    bytes: usize,
+}
+
+impl<'b> Inbound<'b> {
+    pub(super) fn new(bridge: &'b Bridge) -> Inbound<'b> {
+        Inbound { bridge, kept: VecDeque::new(), kept_bytes: 0, open: VecDeque::new(), open_copies: 0, open_bytes: 0 }
+    }
+
+    /// Whether nothing more should be read.
+    pub(super) fn is_full(&self) -> bool {
+        self.open_copies >= OPEN_COPIES_MAX || self.kept_bytes >= KEPT_BYTES_MAX
+    }
+
+    /// Whether all messages so far are acknowledged.
+    pub(super) fn is_idle(&self) -> bool {
+        self.kept.is_empty() && self.open.is_empty()
+    }
+
+    /// Keeps a message until `take_kept`.
+    pub(super) fn keep(&mut self, channel: ByteString, payload: Bytes) {
+        self.kept_bytes += payload.len();
+        self.kept.push_back((channel, payload));
+    }
+
+    /// Processes all kept messages.
+    pub(super) async fn take_kept(&mut self) {
+        while let Some((channel, payload)) = self.kept.pop_front() {
+            self.kept_bytes -= payload.len();
+            match self.bridge.channels.asked(&channel) {
+                Some(namespace) => self.request(namespace, &payload, true).await,
+                None => self.take(&channel, &payload).await,
+            }
+        }
+    }
+
+    /// Waits for the outcome of the oldest message; never returns while there is none. Cancel safe.
+    pub(super) async fn settle(&mut self) {
+        let Some(oldest) = self.open.front_mut() else { return std::future::pending().await };
+        let outcome = (&mut oldest.outcome).await;
+        self.open_copies -= oldest.copies;
+        self.open_bytes -= oldest.bytes;
+        self.open.pop_front();
+        self.bridge.count(outcome.map(drop));
+    }
+
+    /// Waits until every message so far is acknowledged.
+    pub(super) async fn settle_open(&mut self) {
+        while !self.open.is_empty() {
+            self.settle().await;
+        }
+    }
+
+    async fn take(&mut self, channel: &str, payload: &Bytes) {
+        let bridge = self.bridge;
+        let plain = bridge.settings().channels.iter().find(|plain| plain.name == channel);
+        let read = match plain {
+            Some(plain) => plain::read(payload, &plain.namespace, &bridge.context.settings().decoder),
+            None => Broadcast::decode(payload, &decoder_limits(bridge)),
+        };
+        match read {
+            // Clients here have it already.
+            Ok(broadcast) if bridge.is_ours(&broadcast.uid) => {}
+            // A Redis user may be restricted to the channels of one namespace.
+            Ok(broadcast) if plain.is_none() && !bridge.channels.is_of(channel, &broadcast.nsp) => {
+                warn_limited!(channel = %excerpt(channel), "dropping a message from Redis that is for another channel's namespace");
+                bridge.give_up(BridgeDrop::Forbidden, 1);
+            }
+            Ok(broadcast) if admits(bridge, &broadcast.nsp) => self.publish(&broadcast).await,
+            Ok(_) => {}
+            Err(error) => drop_undecodable(bridge, channel, &error),
+        }
+    }
+
+    async fn publish(&mut self, broadcast: &Broadcast) {
+        let Some(name) = event_name(self.bridge, broadcast) else { return };
+        let Some(recipients) = Recipients::new(self.bridge, &broadcast.nsp, &broadcast.rooms, &broadcast.except) else {
+            return self.bridge.count(Ok(()));
+        };
+        let event = Event::new(Cow::Borrowed(&name), &broadcast.args);
+        let args = event.args();
+        for (speech, rooms) in recipients.parts(args.weight()) {
+            let copies = rooms.len().max(1);
+            let bytes = copies * args.weight();
+            while !self.open.is_empty()
+                && (self.open_copies + copies > OPEN_COPIES_MAX || self.open_bytes + bytes > OPEN_BYTES_MAX)
+            {
+                self.settle().await;
+            }
+            speech.ready(&self.bridge.context).await;
+            let speech = if broadcast.volatile { speech.volatile() } else { speech };
+            let outcome = speech.numeric_event(event.has_numeric_name()).publish(&name, &args);
+            self.open.push_back(Open { outcome, copies, bytes });
+            self.open_copies += copies;
+            self.open_bytes += bytes;
+        }
+    }
+}
+
+/// The limits of clients, with room for the envelope. The event's own size is checked when it is published.
+pub(super) fn decoder_limits(bridge: &Bridge) -> DecoderLimits {
+    let limits = bridge.context.settings().decoder;
+    DecoderLimits { bytes: limits.bytes + ENVELOPE_BYTES_MAX, ..limits }
+}
+
+/// Whether a namespace is bridged; if not, the message is counted as dropped.
+pub(super) fn admits(bridge: &Bridge, namespace: &str) -> bool {
+    let bridged = bridge.has(namespace);
+    if !bridged {
+        bridge.give_up(BridgeDrop::Forbidden, 1);
+        warn_limited!(
+            namespace = %excerpt(namespace),
+            "dropping a message from Redis for a namespace without a [[namespace]] or outside bridge.redis.namespaces"
+        );
+    }
+    bridged
+}
+
+/// The name of a broadcast's event; `None`, and counted as dropped, if it is invalid or reserved.
+pub(super) fn event_name<'a>(bridge: &Bridge, broadcast: &'a Broadcast) -> Option<Cow<'a, str>> {
+    // What was decoded has a name.
+    let name = broadcast.args.event_name().unwrap_or_default();
+    let Err(why) = bridge.context.names.event(&name) else { return Some(name) };
+    bridge.give_up(BridgeDrop::Forbidden, 1);
+    warn_limited!(%why, "dropping an event from Redis because of its name (socketio.builtin_prefix, limits.name_bytes)");
+    None
+}
+
+/// Counts and logs a message that could not be decoded.
+pub(super) fn drop_undecodable(bridge: &Bridge, channel: &str, error: &DecodeError) {
+    let (channel, why) = (excerpt(channel), excerpt(error));
+    if matches!(error, DecodeError::TooLarge { .. }) {
+        bridge.give_up(BridgeDrop::TooLarge, 1);
+        warn_limited!(%channel, "dropping a message from Redis that exceeds socketio.max_payload");
+    } else {
+        bridge.give_up(BridgeDrop::Malformed, 1);
+        warn_limited!(%channel, %why, "dropping a message from Redis that is malformed or exceeds limits.json_depth, limits.attachments or limits.name_bytes");
+    }
+}

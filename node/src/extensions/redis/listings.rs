@@ -1,0 +1,68 @@
+//! Answers `fetchSockets` and `allRooms`, alongside the messages that follow them.
+//!
+//! A response is complete or is not sent: the protocol has no error response, and a timeout at the caller is more truthful than a
+//! list that lacks sockets.
+
+use std::time::Duration;
+
+use futures_util::{StreamExt as _, stream};
+
+use super::{
+    Bridge,
+    requests::{self, Command},
+    responses::Responder,
+};
+use crate::{
+    shard::handler::{Code, Listing, Refused, SocketInfo, Speech},
+    util::mailbox::{self, Weigh},
+};
+
+/// How long nodes may take to list one page of sockets. Servers wait five seconds by default.
+const PAGE_TIMEOUT: Duration = Duration::from_secs(4);
+/// Requests that are processed at once; the others wait. A shard allows the bridge 32 open listings.
+const CONCURRENCY: usize = 8;
+/// Sockets in one response.
+const SOCKETS_MAX: usize = 100_000;
+
+/// A request that waits for its turn.
+pub(super) struct Job {
+    pub(super) command: Command,
+    pub(super) sockets: Speech,
+    pub(super) responder: Responder,
+    /// The size of the request.
+    pub(super) bytes: usize,
+}
+
+impl Weigh for Job {
+    fn weight(&self) -> usize {
+        256 + self.bytes
+    }
+}
+
+/// Processes requests; never returns.
+pub(super) async fn run(bridge: &Bridge, jobs: mailbox::Receiver<Job>) {
+    let batches = stream::unfold(jobs, |mut jobs| async move { Some((stream::iter(jobs.recv().await), jobs)) });
+    let answer = |job: Job| async move {
+        let response = fetch(bridge, &job.sockets).await.map(|sockets| requests::answer(&job.command, &sockets));
+        bridge.count(response.map(|response| response.into_iter().for_each(|body| job.responder.send(body))));
+    };
+    batches.flatten().for_each_concurrent(CONCURRENCY, answer).await;
+}
+
+async fn fetch(bridge: &Bridge, speech: &Speech) -> Result<Vec<SocketInfo>, Refused> {
+    let (mut sockets, mut after) = (Vec::new(), String::new());
+    loop {
+        speech.ready(&bridge.context).await;
+        let page = speech.clone().fetch_sockets(Listing { after: &after, ..Listing::default() }, PAGE_TIMEOUT).await?;
+        if !page.unheard.is_empty() {
+            let nodes = page.unheard.join(", ");
+            return Err(Refused::new(Code::Timeout, format!("these nodes did not list their sockets: {nodes}")));
+        }
+        if page.count > SOCKETS_MAX as u64 || sockets.len() > SOCKETS_MAX {
+            return Err(Refused::new(Code::LimitReached, format!("a response lists at most {SOCKETS_MAX} sockets")));
+        }
+        sockets.extend(page.sockets);
+        let Some(next) = page.next else { return Ok(sockets) };
+        after = next;
+    }
+}

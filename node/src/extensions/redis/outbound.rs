@@ -1,0 +1,109 @@
+//! What clients published, on its way out: as Socket.IO servers tell it each other, and as plain messages.
+//!
+//! Invariants: a shard hands over what a room has taken, and nothing that came from Redis; a message with an id is said once for
+//! all repeats of it, whichever node they come to: Redis remembers the id, in the same step in which it publishes.
+
+use bytes::Bytes;
+use bytestring::ByteString;
+use mesh::room::RoomKey;
+use protocol::socketio::Broadcast;
+
+use super::{Bridge, plain, queue_bytes_max};
+use crate::{
+    metrics::BridgeDrop,
+    util::{
+        envelope,
+        log_limit::warn_limited,
+        mailbox::{self, Weigh},
+    },
+};
+
+/// Publishes pairs of a channel and a message behind the first argument, unless the key was seen less than that many
+/// milliseconds ago. If the key cannot be stored, as at `maxmemory`, it publishes anyway and returns the reason as text.
+const ONCE: &[u8] = b"local new = redis.pcall('SET',KEYS[1],'','NX','PX',ARGV[1]) \
+if not new then return 0 end \
+if new.err and string.find(new.err,'READONLY') then return new end \
+for i=2,#ARGV,2 do redis.call('PUBLISH',ARGV[i],ARGV[i+1]) end return new.err or 0";
+/// How long ids are remembered here, too (interface.md 1.1), in milliseconds.
+const ID_WINDOW: &[u8] = b"120000";
+
+/// A message that a room took.
+#[derive(Clone, Debug)]
+pub(crate) struct Outward {
+    /// Where it was published.
+    pub(crate) room: RoomKey,
+    /// All rooms of a broadcast that goes out as one message; empty if this message is for `room` alone.
+    pub(crate) all_rooms: Vec<ByteString>,
+    /// Rooms and sockets that were left out.
+    pub(crate) except: Vec<ByteString>,
+    /// The publisher's idempotency key; empty = none.
+    pub(crate) id: ByteString,
+    /// It is kept in no history.
+    pub(crate) volatile: bool,
+    /// What members receive.
+    pub(crate) payload: Bytes,
+}
+
+impl Weigh for Outward {
+    fn weight(&self) -> usize {
+        128 + self.payload.len() + self.all_rooms.iter().map(|room| room.len()).sum::<usize>()
+    }
+}
+
+/// Takes what shards hand over; never returns.
+pub(super) async fn collect(bridge: &Bridge, outward: Option<mailbox::Receiver<Outward>>) {
+    let Some(mut outward) = outward else { return std::future::pending().await };
+    loop {
+        for message in outward.recv().await {
+            tell(bridge, &message);
+        }
+    }
+}
+
+fn tell(bridge: &Bridge, message: &Outward) {
+    let namespace = message.room.namespace();
+    if !bridge.has(namespace) {
+        return;
+    }
+    let Some(args) = envelope::open(&message.payload, namespace) else { return };
+    let room = Some(message.room.room()).filter(|room| !room.is_empty());
+    let is_merged = !message.all_rooms.is_empty();
+    let broadcast = Broadcast {
+        uid: bridge.uid.as_str().into(),
+        nsp: namespace.into(),
+        args,
+        rooms: if is_merged { message.all_rooms.clone() } else { room.into_iter().map(ByteString::from).collect() },
+        except: message.except.clone(),
+        volatile: message.volatile && room.is_some(),
+    };
+    let said = (bridge.channels.broadcast(namespace, room.filter(|_| !is_merged)), broadcast.encode());
+    let channels = bridge.settings().channels.iter().filter(|channel| channel.namespace == namespace);
+    let plain = channels.flat_map(|channel| {
+        let per_room = broadcast.rooms.iter().filter_map(|room| {
+            let (uid, args) = (broadcast.uid.clone(), broadcast.args.clone());
+            plain::write(&Broadcast { uid, args, rooms: vec![room.clone()], ..Broadcast::default() })
+        });
+        per_room.map(|body| (channel.name.clone(), Bytes::from(body)))
+    });
+    let limit = queue_bytes_max(bridge.context.settings().session.max_payload);
+    let all: Vec<(String, Bytes)> = std::iter::once(said).chain(plain).collect();
+    let mut outbox = bridge.outbox.borrow_mut();
+    let given_up = if message.id.is_empty() {
+        all.iter().map(|(channel, body)| outbox.push(&[b"PUBLISH", channel.as_bytes(), body], limit)).sum()
+    } else {
+        let key = bridge.channels.id(namespace, message.room.room(), &message.id);
+        let mut words: Vec<&[u8]> = vec![b"EVAL", ONCE, b"1", key.as_bytes(), ID_WINDOW];
+        words.extend(all.iter().flat_map(|(channel, body)| [channel.as_bytes(), body]));
+        outbox.push(&words, limit)
+    };
+    drop(outbox);
+    if given_up > 0 {
+        warn_limited!(
+            messages = given_up,
+            limit,
+            "the queue for bridge.redis.url is full; dropping its oldest messages"
+        );
+    }
+    bridge.give_up(BridgeDrop::Queue, given_up);
+    bridge.filled.notify_one();
+}

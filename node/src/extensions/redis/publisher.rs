@@ -1,0 +1,161 @@
+//! The connection that publishes: sends the commands of the outbox, and reads Redis's replies.
+//!
+//! A command that was in flight when the connection broke is not sent again, since Redis may have run it.
+//!
+//! After a failover the connection may still lead to the old primary, now a replica, which accepts `PUBLISH` but does not pass it
+//! on. A write that changes nothing detects this within a second; the bridge then reconnects, and resends what was in flight.
+
+use std::{collections::VecDeque, convert::Infallible, time::Duration};
+
+use bytes::BytesMut;
+use tokio::time::{MissedTickBehavior, interval};
+
+use super::{
+    Bridge, Half, Pauses,
+    connection::{Link, LinkError},
+    outbox::Kind,
+    resp::{Part, put_command},
+};
+use crate::{
+    metrics::{BridgeDrop, Direction},
+    util::log_limit::{excerpt, warn_limited},
+};
+
+/// Bytes of a reply: a number, a status or an error.
+const REPLY_BYTES_MAX: usize = 4_096;
+
+/// Publishes for as long as the node lives.
+pub(super) async fn run(bridge: &Bridge) {
+    let (mut pauses, mut failed_over) = (Pauses::new(), false);
+    loop {
+        let error = match Publisher::open(bridge).await {
+            Ok(mut publisher) => {
+                bridge.note(Half::Speaks, None);
+                if std::mem::take(&mut failed_over) {
+                    bridge.failed_over.notify_one();
+                }
+                let Err(error) = publisher.run().await;
+                publisher.close(&error);
+                error
+            }
+            Err(error) => error,
+        };
+        failed_over |= matches!(error, LinkError::Replica);
+        bridge.outbox.borrow_mut().forget_urgent();
+        bridge.note(Half::Speaks, Some(&error));
+        pauses.pause().await;
+    }
+}
+
+struct Publisher<'b> {
+    bridge: &'b Bridge,
+    link: Link,
+    /// The write that detects a replica; `None` if it cannot, because this Redis rejected it from the start.
+    probe: Option<BytesMut>,
+    /// The commands that Redis has not replied to, oldest first.
+    in_flight: VecDeque<Kind>,
+}
+
+impl<'b> Publisher<'b> {
+    async fn open(bridge: &'b Bridge) -> Result<Publisher<'b>, LinkError> {
+        let name = format!("starling-{}-tells", bridge.context.settings().config.cluster.node);
+        let mut link = Link::open(bridge.settings(), &bridge.url, &name, REPLY_BYTES_MAX).await?;
+        // XX sets a key only if it exists, and this one never does.
+        let key = bridge.channels.probe();
+        let words: [&[u8]; 4] = [b"SET", key.as_bytes(), b"", b"XX"];
+        let can_probe = match link.ask(&words).await {
+            Ok(()) => true,
+            // A bridge that only receives works on a replica too.
+            Err(LinkError::Refused(why)) if is_read_only(&why) && bridge.settings().mode.tells() => {
+                return Err(LinkError::Replica);
+            }
+            Err(LinkError::Refused(why)) => why.starts_with("OOM"),
+            Err(error) => return Err(error),
+        };
+        let mut probe = BytesMut::new();
+        put_command(&mut probe, &words);
+        Ok(Publisher { bridge, link, probe: can_probe.then_some(probe), in_flight: VecDeque::new() })
+    }
+
+    async fn run(&mut self) -> Result<Infallible, LinkError> {
+        let bridge = self.bridge;
+        let mut second = interval(Duration::from_secs(1));
+        second.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        loop {
+            let (batch, kinds) = bridge.outbox.borrow_mut().take();
+            let queued = i64::try_from(bridge.outbox.borrow().bytes()).unwrap_or(i64::MAX);
+            bridge.context.metrics.bridge_queue_bytes.set(queued);
+            if !batch.is_empty() {
+                self.in_flight.extend(kinds);
+                bridge.unanswered.set(self.in_flight.len());
+                self.link.say(&batch).await?;
+            }
+            drop(batch);
+            let idle = bridge.outbox.borrow().is_empty();
+            tokio::select! {
+                reply = self.link.next() => {
+                    let mut reply = Some(reply?);
+                    while let Some(next) = reply {
+                        self.handle_reply(next.first())?;
+                        reply = self.link.next_here()?;
+                    }
+                    bridge.unanswered.set(self.in_flight.len());
+                }
+                () = bridge.filled.notified() => {}
+                () = std::future::ready(()), if !idle => {}
+                _ = second.tick() => self.check().await?,
+            }
+        }
+    }
+
+    async fn check(&mut self) -> Result<(), LinkError> {
+        self.in_flight.push_back(Kind::Check);
+        self.link.ping().await?;
+        let Some(probe) = &self.probe else { return Ok(()) };
+        self.in_flight.push_back(Kind::Check);
+        self.link.say(probe).await
+    }
+
+    fn handle_reply(&mut self, reply: Option<&Part>) -> Result<(), LinkError> {
+        if matches!(reply, Some(Part::Error(why)) if is_read_only(&String::from_utf8_lossy(why))) {
+            return Err(LinkError::Replica);
+        }
+        match (self.in_flight.pop_front(), reply) {
+            (Some(Kind::Message(_) | Kind::Urgent), Some(Part::Error(why))) => {
+                let why = excerpt(&String::from_utf8_lossy(why));
+                warn_limited!(%why, "Redis rejected a message; check the ACL of the user in bridge.redis.url");
+                self.bridge.give_up(BridgeDrop::Refused, 1);
+            }
+            (Some(Kind::Message(_)), reply) => {
+                // The script for messages with an id replies with text if it could not record the id.
+                if let Some(Part::Bytes(why)) = reply {
+                    let why = excerpt(&String::from_utf8_lossy(why));
+                    warn_limited!(%why, "Redis published a message but did not store its id (maxmemory?); a retry would be a duplicate");
+                }
+                self.bridge.context.metrics.bridge_messages.of(Direction::Out).inc();
+            }
+            (Some(Kind::Urgent | Kind::Check) | None, _) => {}
+        }
+        Ok(())
+    }
+
+    /// Queues the messages in flight again if they went to a replica, and otherwise counts them as lost.
+    fn close(self, error: &LinkError) {
+        let messages: Vec<_> = self.in_flight.into_iter().filter_map(Kind::into_message).collect();
+        self.bridge.unanswered.set(0);
+        if matches!(error, LinkError::Replica) {
+            self.bridge.outbox.borrow_mut().put_back(messages);
+        } else if !messages.is_empty() {
+            warn_limited!(
+                messages = messages.len(),
+                "the connection to bridge.redis.url broke; messages in flight may be lost"
+            );
+            self.bridge.give_up(BridgeDrop::Unanswered, messages.len() as u64);
+        }
+    }
+}
+
+/// Redis 6 wraps the error of a script in a sentence, so the code is not always at the start.
+fn is_read_only(error: &str) -> bool {
+    error.contains("READONLY")
+}

@@ -1,0 +1,65 @@
+//! The rooms that a message or request from Redis is for.
+//!
+//! To the Redis adapter, any value is a room, and one that no socket has joined matches nothing. So a value that cannot be a room
+//! here is ignored, and a list of only such values has no recipients; it must not become a broadcast to the whole namespace.
+
+use bytestring::ByteString;
+use indexmap::IndexSet;
+
+use super::Bridge;
+use crate::{
+    shard::handler::{Audience, Speech},
+    util::log_limit::{excerpt, warn_limited},
+};
+
+/// Valid, distinct rooms; none means the whole namespace.
+pub(super) struct Recipients {
+    /// The namespace without the excluded rooms.
+    everyone: Speech,
+    rooms: Vec<ByteString>,
+}
+
+impl Recipients {
+    /// `None` if no socket can be a recipient.
+    pub(super) fn new(
+        bridge: &Bridge,
+        namespace: &str,
+        rooms: &[ByteString],
+        except: &[ByteString],
+    ) -> Option<Recipients> {
+        let everyone = bridge.node.of(namespace).bridged();
+        let everyone = valid_rooms(bridge, except).iter().fold(everyone, |speech, room| speech.except(room));
+        let valid = valid_rooms(bridge, rooms);
+        (rooms.is_empty() || !valid.is_empty()).then_some(Recipients { everyone, rooms: valid })
+    }
+
+    /// All recipients as one broadcast.
+    pub(super) fn all(&self) -> Speech {
+        self.to(&self.rooms)
+    }
+
+    /// The recipients in as few broadcasts as the limits allow for `bytes` of arguments, each with its rooms.
+    pub(super) fn parts(&self, bytes: usize) -> impl Iterator<Item = (Speech, &[ByteString])> {
+        let whole_namespace = self.rooms.is_empty().then_some(&self.rooms[..]);
+        whole_namespace
+            .into_iter()
+            .chain(self.rooms.chunks(Audience::rooms_max(bytes)))
+            .map(|rooms| (self.to(rooms), rooms))
+    }
+
+    fn to(&self, rooms: &[ByteString]) -> Speech {
+        rooms.iter().fold(self.everyone.clone(), |speech, room| speech.to(room))
+    }
+}
+
+/// The distinct names that can be rooms. An empty name stands for `null` or `undefined`, and is not worth a warning.
+pub(super) fn valid_rooms(bridge: &Bridge, names: &[ByteString]) -> Vec<ByteString> {
+    let is_valid = |name: &&ByteString| {
+        let checked = bridge.context.names.room(name);
+        if let (Err(why), false) = (&checked, name.is_empty()) {
+            warn_limited!(room = %excerpt(*name), %why, "ignoring an invalid room name from Redis (limits.name_bytes)");
+        }
+        checked.is_ok()
+    };
+    names.iter().filter(is_valid).collect::<IndexSet<_>>().into_iter().cloned().collect()
+}

@@ -1,0 +1,72 @@
+//! Responses to the requests of Socket.IO servers, on their way from any thread to the bridge's outbox.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+
+use super::Bridge;
+use crate::{
+    metrics::{BridgeDrop, Metrics},
+    util::{
+        log_limit::warn_limited,
+        mailbox::{self, Weigh},
+    },
+};
+
+/// Bytes of responses that may wait, in the mailbox and in the outbox each. A response beyond that is dropped.
+const BYTES_MAX: usize = 64 * 1024 * 1024;
+
+/// A message for a response channel.
+pub(super) struct Response {
+    channel: Arc<str>,
+    body: Bytes,
+}
+
+impl Weigh for Response {
+    fn weight(&self) -> usize {
+        128 + self.body.len()
+    }
+}
+
+/// Sends responses to the servers of one namespace.
+pub(super) struct Responder {
+    channel: Arc<str>,
+    queue: mailbox::Sender<Response>,
+    metrics: Arc<Metrics>,
+}
+
+impl Responder {
+    /// `None` if servers do not count this node among those that respond in this namespace.
+    pub(super) fn new(bridge: &Bridge, namespace: &str) -> Option<Responder> {
+        bridge.responds_in(namespace).then(|| Responder {
+            channel: bridge.channels.response(namespace).into(),
+            queue: bridge.responses.clone(),
+            metrics: bridge.context.metrics.clone(),
+        })
+    }
+
+    pub(super) fn send(&self, body: impl Into<Bytes>) {
+        if self.queue.bytes() > BYTES_MAX {
+            return note_dropped(&self.metrics);
+        }
+        self.queue.send(Response { channel: self.channel.clone(), body: body.into() });
+    }
+}
+
+/// Moves responses to the outbox; never returns.
+pub(super) async fn forward(bridge: &Bridge, mut responses: mailbox::Receiver<Response>) {
+    loop {
+        for Response { channel, body } in responses.recv().await {
+            if bridge.outbox.borrow().urgent_bytes() > BYTES_MAX {
+                note_dropped(&bridge.context.metrics);
+            } else {
+                bridge.publish_now(&channel, &body);
+            }
+        }
+    }
+}
+
+fn note_dropped(metrics: &Metrics) {
+    metrics.bridge_dropped.of(BridgeDrop::Queue).inc();
+    warn_limited!("64 MiB of responses are waiting for bridge.redis.url; dropping a response");
+}

@@ -1,0 +1,225 @@
+//! The connection that hears: words of the other nodes always, messages while this node leads.
+//!
+//! Invariants: messages are taken in the order in which Redis gives them, and none is read before there is room for it: what
+//! waits does so at Redis; a change of the lead is seen in its place among them.
+
+use std::{convert::Infallible, pin::pin, time::Duration};
+
+use bytes::{Bytes, BytesMut};
+use bytestring::ByteString;
+use tokio::time::{Instant as Deadline, MissedTickBehavior, interval, sleep_until};
+
+use super::{
+    Bridge, Half, Pauses,
+    connection::{Link, LinkError},
+    inbound::{Inbound, decoder_limits},
+    leader::{Lead, Output, Word},
+    resp::{Part, Reply, put_command},
+};
+use crate::{
+    config::BridgeMode,
+    metrics::BridgeDrop,
+    state::shutdown::Urgency,
+    util::{
+        clock,
+        log_limit::{excerpt, warn_limited},
+    },
+};
+
+/// What Redis is asked to repeat when all subscriptions are made.
+const LISTENING: &str = "listening";
+
+/// Hears for as long as the node lives.
+pub(super) async fn run(bridge: &Bridge) {
+    let mut lead = Lead::new(bridge.uid.clone());
+    let mut inbound = Inbound::new(bridge);
+    let (mut pauses, mut led) = (Pauses::new(), false);
+    loop {
+        let name = format!("starling-{}-hears", bridge.context.settings().config.cluster.node);
+        let error = match Link::open(bridge.settings(), &bridge.url, &name, decoder_limits(bridge).bytes).await {
+            Ok(link) => {
+                let mut ear = Ear { bridge, link, lead: &mut lead, inbound: &mut inbound, owes: false };
+                let Err(error) = ear.hear(led).await;
+                led = lead.handle_disconnected();
+                bridge.context.metrics.bridge_leads.set(0);
+                error
+            }
+            Err(error) => error,
+        };
+        bridge.note(Half::Listens, Some(&error));
+        pauses.pause().await;
+    }
+}
+
+struct Ear<'a, 'b> {
+    bridge: &'b Bridge,
+    link: Link,
+    lead: &'a mut Lead,
+    inbound: &'a mut Inbound<'b>,
+    /// Another node waits for a word when all is done that this one took.
+    owes: bool,
+}
+
+impl Ear<'_, '_> {
+    async fn hear(&mut self, led: bool) -> Result<Infallible, LinkError> {
+        self.say(&[&[b"SUBSCRIBE", self.bridge.channels.words().as_bytes()]]).await?;
+        self.bridge.note(Half::Listens, None);
+        self.lead.handle_connected(led, clock::now());
+        let mut second = interval(Duration::from_secs(1));
+        second.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        let mut leaving = pin!(self.bridge.context.departure.reaches(Urgency::Paced));
+        loop {
+            self.lead.handle_timeout(clock::now());
+            self.perform().await?;
+            if !self.lead.awaits() {
+                self.inbound.take_kept().await;
+                if self.inbound.is_idle() && std::mem::take(&mut self.owes) {
+                    self.say_word(Word::Rests);
+                }
+            }
+            let due = self.lead.poll_timeout().map(Deadline::from_std);
+            tokio::select! {
+                reply = self.link.next(), if !self.inbound.is_full() => {
+                    let mut reply = Some(reply?);
+                    while let Some(next) = reply {
+                        self.handle(next).await?;
+                        reply = self.link.next_here()?;
+                    }
+                }
+                () = self.inbound.settle() => {}
+                () = sleep_until(due.unwrap_or_else(Deadline::now)), if due.is_some() => {}
+                _ = second.tick() => {
+                    // A reload may change socketio.max_payload.
+                    self.link.set_limit(decoder_limits(self.bridge).bytes);
+                    self.link.ping().await?;
+                }
+                () = self.bridge.failed_over.notified() => return Err(LinkError::Replica),
+                () = &mut leaving, if !self.lead.is_leaving() => self.lead.leave(clock::now()),
+            }
+        }
+    }
+
+    async fn perform(&mut self) -> Result<(), LinkError> {
+        while let Some(output) = self.lead.poll_output() {
+            match output {
+                Output::Listen => self.subscribe().await?,
+                Output::Rest => {
+                    self.unsubscribe().await?;
+                    self.owes = true;
+                }
+                Output::Say(word) => self.say_word(word),
+            }
+        }
+        self.bridge.context.metrics.bridge_leads.set(i64::from(self.lead.leads()));
+        Ok(())
+    }
+
+    fn say_word(&self, word: Word) {
+        let said = format!("{} {}", word.as_str(), self.bridge.uid);
+        self.bridge.publish_now(self.bridge.channels.words(), said.as_bytes());
+    }
+
+    async fn subscribe(&mut self) -> Result<(), LinkError> {
+        let (patterns, channels) = self.subjects();
+        self.change(b"PSUBSCRIBE", &patterns).await?;
+        self.change(b"SUBSCRIBE", &channels).await?;
+        // Redis answers in order: when this comes back, all of them are made.
+        self.say(&[&[b"PING", LISTENING.as_bytes()]]).await
+    }
+
+    async fn unsubscribe(&mut self) -> Result<(), LinkError> {
+        let (patterns, channels) = self.subjects();
+        self.change(b"PUNSUBSCRIBE", &patterns).await?;
+        self.change(b"UNSUBSCRIBE", &channels).await
+    }
+
+    /// Patterns and channels of messages.
+    ///
+    /// Old servers wait for as many answers as there are subscribers of a channel of requests; those by pattern are not counted.
+    /// So whoever answers subscribes to the channel, and whoever does not, by pattern.
+    fn subjects(&self) -> (Vec<String>, Vec<String>) {
+        let (names, settings) = (&self.bridge.channels, self.bridge.settings());
+        let mut patterns = vec![names.broadcasts()];
+        let mut channels: Vec<String> = settings.channels.iter().map(|channel| channel.name.clone()).collect();
+        if settings.mode == BridgeMode::Both {
+            channels.extend(self.bridge.namespaces().iter().map(|namespace| names.request(namespace)));
+        }
+        // Commands must also arrive for namespaces that match a `*` pattern, and so have no subscription of their own.
+        let has_patterns = self.bridge.context.settings().config.namespaces.iter().any(|one| one.name.contains('*'));
+        if settings.mode != BridgeMode::Both || has_patterns {
+            patterns.push(names.requests());
+        }
+        (patterns, channels)
+    }
+
+    async fn change(&mut self, verb: &[u8], subjects: &[String]) -> Result<(), LinkError> {
+        if subjects.is_empty() {
+            return Ok(());
+        }
+        let words: Vec<&[u8]> = std::iter::once(verb).chain(subjects.iter().map(String::as_bytes)).collect();
+        self.say(&[&words]).await
+    }
+
+    async fn say(&mut self, commands: &[&[&[u8]]]) -> Result<(), LinkError> {
+        let mut out = BytesMut::new();
+        commands.iter().for_each(|words| put_command(&mut out, words));
+        self.link.say(&out).await
+    }
+
+    /// Something that Redis says.
+    async fn handle(&mut self, reply: Reply) -> Result<(), LinkError> {
+        match reply.as_slice() {
+            [Part::Bytes(kind), Part::Bytes(said)] if kind == "pong" && said == LISTENING => {
+                self.lead.handle_listening(clock::now());
+            }
+            [Part::Bytes(kind), Part::Bytes(channel), payload] if kind == "message" => {
+                self.message(channel, payload).await;
+            }
+            [Part::Bytes(kind), _, Part::Bytes(channel), payload] if kind == "pmessage" => {
+                // A request for a namespace with a subscription of its own also comes as a `message`.
+                let requested = std::str::from_utf8(channel).ok().and_then(|name| self.bridge.channels.asked(name));
+                if !requested.is_some_and(|namespace| self.bridge.responds_in(namespace)) {
+                    self.message(channel, payload).await;
+                }
+            }
+            // A bridge that hears only some of it would pass for a good one.
+            [Part::Error(why)] => return Err(LinkError::Refused(excerpt(&String::from_utf8_lossy(why)))),
+            _ => {}
+        }
+        Ok(())
+    }
+
+    /// A message, a request or a word: whatever came on a channel.
+    async fn message(&mut self, channel: &Bytes, payload: &Part) {
+        let (channel, payload) = match (ByteString::try_from(channel.clone()), payload) {
+            (Ok(channel), Part::Bytes(payload)) => (channel, payload),
+            (Ok(channel), Part::TooLarge(bytes)) => {
+                warn_limited!(channel = %excerpt(&channel), bytes, "dropping a message from Redis that exceeds socketio.max_payload");
+                return self.bridge.give_up(BridgeDrop::TooLarge, 1);
+            }
+            (Ok(_) | Err(_), _) => {
+                warn_limited!("dropping a message from Redis whose channel name is not UTF-8");
+                return self.bridge.give_up(BridgeDrop::Malformed, 1);
+            }
+        };
+        if channel == self.bridge.channels.words() {
+            self.word(payload);
+        } else if self.lead.leads() {
+            self.inbound.keep(channel, payload.clone());
+        } else if let Some(namespace) = self.bridge.channels.asked(&channel) {
+            self.inbound.request(namespace, payload, false).await;
+        }
+    }
+
+    /// A word of a node. Those of other clusters are none, nor are those of nodes that cannot be reached.
+    fn word(&mut self, payload: &[u8]) {
+        let said = std::str::from_utf8(payload).ok().and_then(|said| said.split_once(' '));
+        let Some((word, by)) = said.and_then(|(word, by)| Some((Word::read(word)?, by))) else {
+            warn_limited!("ignoring a malformed message on the Redis channel in which nodes elect their leader");
+            return self.bridge.give_up(BridgeDrop::Malformed, 1);
+        };
+        if self.bridge.is_peer(by) {
+            self.lead.handle_word(word, by, clock::now());
+        }
+    }
+}

@@ -1,0 +1,150 @@
+//! The node with the session: does what its client wants, as if the client were here.
+//!
+//! Invariants: the session's shard runs this, through the same calls as for a request of its own; whatever an edge does or
+//! leaves undone, a poll, a POST and a WebSocket are reported to their session when they end.
+
+use std::{pin::pin, rc::Rc, time::Duration};
+
+use bytes::Bytes;
+use mesh::{
+    Pipe, PipeError,
+    wire::forward::{What, Word},
+};
+use protocol::{engine::session::Refusal, sid::Sid};
+use tokio::{
+    sync::{Notify, oneshot},
+    time::{sleep, timeout},
+};
+
+use super::{Forwarded, PATIENCE, relay};
+use crate::{
+    server::transport::{
+        PollReply,
+        polling::{self, Broken, OpenPoll, Source},
+    },
+    shard::{Shard, message::Message, tcp::Tcp},
+    util::clock,
+};
+
+/// A poll that is not answered by then is said to be heard, so that the edge knows that its session lives.
+const HEARD_AFTER: Duration = Duration::from_secs(1);
+
+/// The edge must accept this much of a reply within `PATIENCE`, however long the reply is.
+const REPLY_STEP_BYTES: usize = 256 * 1024;
+
+/// Serves what an edge brought for a session of this shard.
+pub(crate) async fn serve(shard: Rc<Shard>, Forwarded { what, sid, pipe }: Forwarded) {
+    match what {
+        What::Poll => poll(&shard, sid, &pipe).await,
+        What::Post => post(&shard, sid, &pipe).await,
+        What::Upgrade => upgrade(&shard, sid, &pipe).await,
+        What::Leave => shard.with(|gateway| gateway.part_with(&sid, clock::now())),
+    }
+}
+
+async fn post(shard: &Rc<Shard>, sid: Sid, pipe: &Pipe) {
+    let complete = Notify::new();
+    let mut posted = pin!(polling::post(shard, shard.number(), sid, Sent { pipe, complete: &complete }));
+    let delayed = async {
+        complete.notified().await;
+        sleep(HEARD_AFTER).await;
+    };
+    let reply = tokio::select! {
+        reply = &mut posted => reply,
+        // The reply is held back as backpressure. Without a sign of life the edge would give the session up.
+        () = delayed => {
+            let _ = timeout(PATIENCE, pipe.send(Word::Heard.encode())).await;
+            posted.await
+        }
+    };
+    let _ = say(pipe, reply).await;
+}
+
+async fn poll(shard: &Rc<Shard>, sid: Sid, pipe: &Pipe) {
+    let mut poll = OpenPoll::begin(shard, shard.number(), sid);
+    let (mut heard, mut given_back) = (false, false);
+    let reply = loop {
+        tokio::select! {
+            biased;
+            reply = poll.answered() => break reply,
+            said = pipe.recv(), if !given_back => match said {
+                // The edge stops, and hands over what there is now.
+                Ok(None) => {
+                    given_back = true;
+                    shard.tell(shard.number(), Message::GetReleased { sid });
+                }
+                // The client left, or the link broke: the poll is dropped, which tells the session.
+                Ok(Some(_)) | Err(_) => return,
+            },
+            () = sleep(HEARD_AFTER), if !heard => {
+                heard = true;
+                if pipe.send(Word::Heard.encode()).await.is_err() {
+                    return;
+                }
+            }
+        }
+    };
+    drop(poll);
+    let matters = reply.matters();
+    // An edge that has the whole reply finishes, and sends nothing else. One that gave the poll back has finished already.
+    let mut confirmed = pin!(async { given_back || matches!(pipe.recv().await, Ok(None)) });
+    let mut sent = pin!(say(pipe, reply));
+    let arrived = tokio::select! {
+        sent = &mut sent => sent.is_ok() && timeout(PATIENCE, confirmed).await.unwrap_or(false),
+        confirmed = &mut confirmed => confirmed && sent.await.is_ok(),
+    };
+    if matters && !arrived {
+        shard.tell(shard.number(), Message::GetAborted { sid, lost: true });
+    }
+}
+
+async fn upgrade(shard: &Rc<Shard>, sid: Sid, pipe: &Pipe) {
+    let (reply, found) = oneshot::channel();
+    shard.tell(shard.number(), Message::Find { sid, reply });
+    let ends = if found.await.unwrap_or(false) { Tcp::pair() } else { Err(std::io::ErrorKind::NotFound.into()) };
+    let Ok((ours, theirs)) = ends else {
+        let _ = say(pipe, Refusal::UNKNOWN_SID.into()).await;
+        return;
+    };
+    if pipe.send(Word::Heard.encode()).await.is_ok() {
+        shard.with(|gateway| gateway.adopt_websocket(&sid, ours, Bytes::new(), clock::now()));
+        relay::run(pipe, theirs).await;
+    }
+}
+
+/// Sends a whole answer.
+async fn say(pipe: &Pipe, reply: PollReply) -> Result<(), PipeError> {
+    let (word, mut body) = reply.into_word();
+    let send = async |bytes| timeout(PATIENCE, pipe.send(bytes)).await.unwrap_or(Err(PipeError::Lost));
+    send(word.encode()).await?;
+    while !body.is_empty() {
+        send(body.split_to(body.len().min(REPLY_STEP_BYTES))).await?;
+    }
+    pipe.finish().await;
+    Ok(())
+}
+
+/// The body of a POST as an edge sends it.
+struct Sent<'a> {
+    pipe: &'a Pipe,
+    /// Notified when the whole body has arrived.
+    complete: &'a Notify,
+}
+
+impl Source for Sent<'_> {
+    fn least(&self) -> u64 {
+        0
+    }
+
+    async fn next(&mut self) -> Option<Result<Bytes, Broken>> {
+        let piece = match self.pipe.recv().await {
+            Ok(Some(piece)) => piece,
+            Ok(None) => {
+                self.complete.notify_one();
+                return None;
+            }
+            Err(_) => return Some(Err(Broken)),
+        };
+        Some(self.pipe.took(piece.len()).await.map(|()| piece).map_err(|_| Broken))
+    }
+}

@@ -1,0 +1,114 @@
+//! Counts of one turn, added to the shared metrics once at its end.
+//!
+//! Invariants: hot paths touch only these plain integers; `flush` leaves all of them at zero, but for what a counter would have to
+//! go backwards for.
+
+mod log;
+
+use std::time::{Duration, Instant};
+
+pub(crate) use self::log::log_refusals;
+use crate::{
+    metrics::{DropReason, Label as _, Metrics, PacketType, Path, RejectReason, Sent, Source},
+    util::clock,
+};
+
+/// See the module.
+#[derive(Debug, Default)]
+pub(crate) struct Tally {
+    pub(crate) deliveries: u64,
+    /// Of `deliveries`, which are counted for all members when a round begins, those that were none. A round may take many turns.
+    pub(crate) skipped: u64,
+    pub(crate) writes: u64,
+    pub(crate) bytes_sent: u64,
+    pub(crate) bytes_received: u64,
+    /// Events that were accepted, by `Source`.
+    pub(crate) published: [u64; Source::ALL.len()],
+    /// Packets that are none of `deliveries`, by `Sent`.
+    pub(crate) sent: [u64; Sent::ALL.len()],
+    pub(crate) events: u64,
+    pub(crate) appends: u64,
+    pub(crate) reads: u64,
+    pub(crate) memberships: i64,
+    pub(crate) sockets: i64,
+    pub(crate) lagging: i64,
+    pub(crate) rooms: i64,
+    pub(crate) interest: i64,
+    pub(crate) rejected: Vec<RejectReason>,
+    pub(crate) dropped: Vec<DropReason>,
+    /// The earliest stamp of an event that members here got, Unix milliseconds: of this node's and of others'.
+    pub(crate) stamped: [Option<u64>; 2],
+    /// When the first of the publishes was made that were answered.
+    pub(crate) answered: Option<Instant>,
+    /// Volatile events that did not go to a node.
+    pub(crate) unreached: u64,
+    /// Volatile events that did not go to a client.
+    pub(crate) missed: u64,
+}
+
+impl Tally {
+    /// An event that was stamped then is given to members here.
+    pub(crate) fn note_stamp(&mut self, path: Path, stamped_ms: u64) {
+        let earliest = &mut self.stamped[path.index()];
+        *earliest = Some(earliest.map_or(stamped_ms, |earliest| earliest.min(stamped_ms)));
+    }
+
+    /// So many events from there were accepted.
+    pub(crate) fn note_published(&mut self, source: Source, events: u64) {
+        self.published[source.index()] += events;
+    }
+
+    /// A packet was given to a client that `deliveries` does not have.
+    pub(crate) fn note_sent(&mut self, packet: Sent) {
+        self.sent[packet.index()] += 1;
+    }
+
+    /// A publish of that time was answered.
+    pub(crate) fn note_answered(&mut self, asked_at: Instant) {
+        self.answered = Some(self.answered.map_or(asked_at, |earliest| earliest.min(asked_at)));
+    }
+
+    /// Adds everything to the metrics.
+    pub(crate) fn flush(&mut self, metrics: &Metrics) {
+        let mut turn = std::mem::take(self);
+        self.skipped = turn.skipped.saturating_sub(turn.deliveries);
+        turn.deliveries = turn.deliveries.saturating_sub(turn.skipped);
+        metrics.deliveries.inc_by(turn.deliveries);
+        metrics.fanout_writes.inc_by(turn.writes);
+        metrics.bytes_sent.inc_by(turn.bytes_sent);
+        metrics.bytes_received.inc_by(turn.bytes_received);
+        for (source, events) in Source::ALL.iter().zip(turn.published) {
+            metrics.events_published.of(*source).inc_by(events);
+        }
+        for (packet, packets) in Sent::ALL.iter().zip(turn.sent) {
+            metrics.packets_sent.of(*packet).inc_by(packets);
+        }
+        metrics.packets_sent.of(Sent::Event).inc_by(turn.deliveries);
+        metrics.packets_received.of(PacketType::Event).inc_by(turn.events);
+        metrics.history_appends.inc_by(turn.appends);
+        metrics.history_reads.inc_by(turn.reads);
+        metrics.room_memberships.inc_by(turn.memberships);
+        metrics.sockets.inc_by(turn.sockets);
+        metrics.lagging_members.inc_by(turn.lagging);
+        metrics.rooms.inc_by(turn.rooms);
+        metrics.interest_rooms.inc_by(turn.interest);
+        metrics.dropped.of(DropReason::Unreached).inc_by(turn.unreached);
+        metrics.dropped.of(DropReason::Volatile).inc_by(turn.missed);
+        for (path, stamped) in Path::ALL.iter().zip(turn.stamped) {
+            if let Some(stamped) = stamped {
+                // Another node's clock may be ahead of ours.
+                let took = clock::wall_ms().saturating_sub(stamped);
+                metrics.delivery_seconds.of(*path).observe(Duration::from_millis(took));
+            }
+        }
+        if let Some(asked_at) = turn.answered {
+            metrics.publish_seconds.observe(clock::now().saturating_duration_since(asked_at));
+        }
+        for reason in turn.rejected {
+            metrics.rejected.of(reason).inc();
+        }
+        for reason in turn.dropped {
+            metrics.dropped.of(reason).inc();
+        }
+    }
+}

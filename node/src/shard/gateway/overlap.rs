@@ -1,0 +1,124 @@
+//! Delivers a broadcast once to a socket that is in several of its rooms.
+//!
+//! Each room gets its own copy of the message, and each copy excludes the members of the rooms before it. The mesh carries at most
+//! 255 excluded names, so a large broadcast packs the earlier rooms into a single name, a *digest*: a NUL character, which no room
+//! name contains, followed by a hash of each room. Digests are stored with history, so their format must not change. A node that
+//! does not know digests takes one for an empty room, and may deliver duplicates.
+
+use std::{borrow::Cow, collections::HashSet};
+
+use base64::{Engine as _, engine::general_purpose::STANDARD_NO_PAD};
+use bytestring::ByteString;
+use xxhash_rust::xxh3::xxh3_64;
+
+use super::{Asker, Gateway};
+use crate::{shard::room::RoomId, util::conn_key::ConnKey};
+
+const DIGEST_PREFIX: &str = "\0";
+/// Characters per room in a digest: 48 bits in base64.
+const HASH_CHARS: usize = 8;
+/// A broadcast with more rooms and exceptions than this uses digests.
+const NAMES_MAX: usize = 128;
+
+/// The rooms of one broadcast, as exclusions for its copies.
+pub(crate) struct Overlap<'a> {
+    rooms: &'a [ByteString],
+    digest: Option<ByteString>,
+}
+
+impl<'a> Overlap<'a> {
+    /// `exceptions` is the number of names that every copy excludes anyway.
+    pub(crate) fn new(rooms: &'a [ByteString], exceptions: usize) -> Overlap<'a> {
+        let digest = (rooms.len() + exceptions > NAMES_MAX).then(|| {
+            let hashes: String = rooms.iter().map(|room| hash(room)).collect();
+            format!("{DIGEST_PREFIX}{hashes}").into()
+        });
+        Overlap { rooms, digest }
+    }
+
+    /// Whether the exclusions are digests, which only nodes of this cluster understand.
+    pub(crate) fn is_packed(&self) -> bool {
+        self.digest.is_some()
+    }
+
+    /// The names that exclude the members of the first `count` rooms.
+    pub(crate) fn excluding(&self, count: usize) -> Vec<ByteString> {
+        match &self.digest {
+            Some(digest) if count > 0 => vec![digest.slice_ref(&digest[..DIGEST_PREFIX.len() + count * HASH_CHARS])],
+            Some(_) | None => self.rooms[..count].to_vec(),
+        }
+    }
+}
+
+/// The room hashes of the digests among some excluded names.
+pub(super) struct Digests<'a>(HashSet<&'a [u8]>);
+
+impl<'a> Digests<'a> {
+    /// Does not allocate if there is no digest.
+    pub(super) fn among(except: &'a [ByteString]) -> Digests<'a> {
+        let digests = except.iter().filter_map(|name| name.strip_prefix(DIGEST_PREFIX));
+        Digests(digests.flat_map(|hashes| hashes.as_bytes().chunks(HASH_CHARS)).collect())
+    }
+
+    /// Whether they name this socket or one of its rooms.
+    fn cover(&self, gateway: &Gateway, socket: &Asker) -> bool {
+        let contains = |name: &str| self.0.contains(hash(name).as_bytes());
+        !self.0.is_empty() && (contains(&socket.socket) || gateway.rooms_of(socket).into_iter().any(contains))
+    }
+
+    /// As `cover`, for the socket that a connection has in a namespace.
+    pub(super) fn cover_connection(&self, gateway: &Gateway, key: ConnKey, namespace: &str) -> bool {
+        !self.0.is_empty() && gateway.asker(key, namespace).is_some_and(|socket| self.cover(gateway, &socket))
+    }
+}
+
+/// Whether an excluded name is a digest.
+pub(super) fn is_digest(name: &str) -> bool {
+    name.starts_with(DIGEST_PREFIX)
+}
+
+fn hash(room: &str) -> String {
+    STANDARD_NO_PAD.encode(&xxh3_64(room.as_bytes()).to_be_bytes()[..6])
+}
+
+impl Gateway {
+    /// Whether `except` excludes this socket: by its id, by one of its rooms, or by a digest.
+    pub(super) fn is_excluded(&self, socket: &Asker, except: &[ByteString]) -> bool {
+        except.iter().any(|name| *name == socket.socket || self.is_in(socket, name))
+            || Digests::among(except).cover(self, socket)
+    }
+
+    /// Replaces the digests in `except` by the ids of the room's members on this shard that they exclude.
+    pub(super) fn expand_digests<'e>(&self, room: RoomId, except: &'e [ByteString]) -> Cow<'e, [ByteString]> {
+        let Some(room) = except.iter().any(|name| is_digest(name)).then(|| self.rooms.get(room)).flatten() else {
+            return Cow::Borrowed(except);
+        };
+        let digests = Digests::among(except);
+        let members = room.members().filter_map(|key| self.asker(*key, room.key.namespace()));
+        let excluded = members.filter(|member| digests.cover(self, member)).map(|member| member.socket);
+        except.iter().filter(|name| !is_digest(name)).cloned().chain(excluded).collect()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn few_rooms_are_excluded_by_name_and_many_by_one_digest() {
+        let rooms: Vec<ByteString> = (0..300).map(|n| format!("room-{n}").into()).collect();
+        assert_eq!(Overlap::new(&rooms[..64], 64).excluding(2), rooms[..2]);
+        let many = Overlap::new(&rooms, 0);
+        assert!(many.excluding(0).is_empty());
+        let except = many.excluding(299);
+        let digests = Digests::among(&except);
+        let named = |room: &ByteString| digests.0.contains(hash(room).as_bytes());
+        assert!(except.len() == 1 && rooms[..299].iter().all(named) && !named(&rooms[299]));
+    }
+
+    /// The first six bytes of the XXH3 test vector for empty input, 0x2D06800538D394C2.
+    #[test]
+    fn the_hash_is_frozen() {
+        assert_eq!(hash(""), "LQaABTjT");
+    }
+}

@@ -1,0 +1,112 @@
+//! The reports that one broadcast with acknowledgements has received so far, and the nodes that it still waits for.
+
+use std::collections::BTreeMap;
+
+use mesh::NodeId;
+
+use super::{Answers, Progress, Report};
+use crate::util::log_limit::warn_limited;
+
+/// Bytes of replies that are collected; a client that replies beyond that is counted as silent.
+const ANSWERS_BYTES_MAX: usize = 8 * 1024 * 1024;
+
+/// Receives replies as they arrive, instead of all at the end.
+pub(crate) type Observer = Box<dyn FnMut(Progress)>;
+
+/// The state of one survey.
+pub(super) struct Tally {
+    /// Nodes whose reports are incomplete.
+    waiting: BTreeMap<NodeId, Waiting>,
+    /// The survey was sent in this many parts, and every shard reports on each.
+    parts: usize,
+    /// Nodes of which some shard has not reported its number of clients. A node that is lost before that stays counted.
+    uncounted: usize,
+    /// Bytes of replies that may still be collected.
+    bytes_left: usize,
+    collected: Answers,
+    observer: Option<Observer>,
+}
+
+/// What a node has not reported.
+#[derive(Default)]
+struct Waiting {
+    /// Outstanding reports of a number of clients; `None` until the first one names the node's number of shards.
+    counts: Option<usize>,
+    /// Clients that have neither replied nor timed out.
+    clients: usize,
+}
+
+impl Tally {
+    /// Collects the replies of these nodes' clients, with room for at least one reply of `max_payload` bytes.
+    pub(super) fn new(nodes: impl Iterator<Item = NodeId>, parts: usize, max_payload: usize) -> Tally {
+        let waiting: BTreeMap<_, _> = nodes.map(|node| (node, Waiting::default())).collect();
+        let (uncounted, bytes_left) = (waiting.len(), ANSWERS_BYTES_MAX.max(max_payload));
+        Tally { waiting, parts, uncounted, bytes_left, collected: Answers::default(), observer: None }
+    }
+
+    /// Passes replies to `observer` instead of collecting them.
+    pub(super) fn observed_by(self, observer: Option<Observer>) -> Tally {
+        Tally { observer, ..self }
+    }
+
+    /// Adds the report of a shard.
+    pub(super) fn add(&mut self, from: NodeId, report: Report) {
+        let Some(waiting) = self.waiting.get_mut(&from) else { return };
+        match report {
+            Report::Asked { clients, shards } => {
+                let outstanding = waiting.counts.unwrap_or(usize::from(shards) * self.parts);
+                waiting.counts = Some(outstanding.saturating_sub(1));
+                waiting.clients += clients;
+                self.collected.asked += clients;
+                self.uncounted -= usize::from(outstanding == 1);
+                if let (Some(observer), 1, 0) = (&mut self.observer, outstanding, self.uncounted) {
+                    observer(Progress::Counted(self.collected.asked));
+                }
+            }
+            Report::Answer(args) => {
+                waiting.clients = waiting.clients.saturating_sub(1);
+                if let Some(observer) = &mut self.observer {
+                    observer(Progress::Reply(args));
+                } else if let Some(left) = self.bytes_left.checked_sub(args.weight()) {
+                    self.bytes_left = left;
+                    self.collected.answers.push(args);
+                } else {
+                    self.collected.silent += 1;
+                    warn_limited!(
+                        "the replies to one broadcast exceed 8 MiB and socketio.max_payload; dropping a reply"
+                    );
+                }
+            }
+            Report::Silence => {
+                waiting.clients = waiting.clients.saturating_sub(1);
+                self.collected.silent += 1;
+            }
+        }
+        if waiting.counts == Some(0) && waiting.clients == 0 {
+            self.waiting.remove(&from);
+        }
+    }
+
+    /// Stops waiting for a node.
+    pub(super) fn give_up(&mut self, node: NodeId, name: String) {
+        if let Some(waiting) = self.waiting.remove(&node) {
+            self.collected.silent += waiting.clients;
+            self.collected.unheard.push(name);
+        }
+    }
+
+    /// The nodes whose reports are incomplete.
+    pub(super) fn awaited(&self) -> impl Iterator<Item = NodeId> {
+        self.waiting.keys().copied()
+    }
+
+    /// Whether no report is outstanding.
+    pub(super) fn is_complete(&self) -> bool {
+        self.waiting.is_empty()
+    }
+
+    /// What was collected.
+    pub(super) fn into_answers(self) -> Answers {
+        self.collected
+    }
+}

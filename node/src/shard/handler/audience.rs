@@ -1,0 +1,86 @@
+//! Who is meant: rooms and sockets of a namespace, without the members of others.
+//!
+//! Invariants: the id of a socket is a room which that socket alone is in; no room at all is everybody in the namespace; the
+//! order of rooms is the order in which they were named.
+
+use bytestring::ByteString;
+use mesh::wire::sockets;
+use smallvec::SmallVec;
+
+use super::SayError;
+use crate::util::names::Names;
+
+/// Names that one audience may exclude. The mesh carries 255, including the sender and a digest (`gateway::overlap`).
+const EXCEPT_MAX: usize = 250;
+/// Bytes of all copies of one publish to several rooms. Each room gets its own copy, all at once.
+const COPIES_BYTES_MAX: usize = 64 * 1024 * 1024;
+
+/// The recipients of a broadcast or of a bulk operation.
+#[derive(Clone, Debug)]
+pub(crate) struct Audience {
+    pub(crate) namespace: ByteString,
+    pub(crate) rooms: SmallVec<[ByteString; 1]>,
+    pub(crate) except: Vec<ByteString>,
+}
+
+impl Audience {
+    /// Rooms that one audience may name.
+    const ROOMS_MAX: usize = 2_048;
+
+    /// Rooms that one publish with `bytes` of arguments may name; at least one.
+    pub(crate) fn rooms_max(bytes: usize) -> usize {
+        (COPIES_BYTES_MAX / bytes.max(1)).clamp(1, Audience::ROOMS_MAX)
+    }
+
+    /// Everybody in a namespace.
+    pub(crate) fn new(namespace: ByteString) -> Audience {
+        Audience { namespace, rooms: SmallVec::new(), except: Vec::new() }
+    }
+
+    /// The members of one room of a namespace.
+    pub(crate) fn of_room(namespace: ByteString, room: ByteString) -> Audience {
+        Audience { rooms: smallvec::smallvec![room], ..Audience::new(namespace) }
+    }
+
+    /// Whether these can be the names of rooms, and are not too many.
+    pub(crate) fn check(&self, names: &Names) -> Result<(), SayError> {
+        if self.rooms.len() > Audience::ROOMS_MAX || self.except.len() > EXCEPT_MAX {
+            return Err(SayError::TooManyRooms);
+        }
+        let mut all = self.rooms.iter().chain(&self.except);
+        if all.any(|room| names.room(room).is_err()) { Err(SayError::Name) } else { Ok(()) }
+    }
+
+    /// As nodes say it to each other.
+    pub(crate) fn to_wire(&self) -> sockets::Audience<'_> {
+        sockets::Audience {
+            namespace: self.namespace.as_bytes(),
+            rooms: self.rooms.iter().map(|room| &room.as_bytes()[..]).collect(),
+            except: self.except.iter().map(|room| &room.as_bytes()[..]).collect(),
+        }
+    }
+
+    /// What another node said; `None` if a name is no text.
+    pub(crate) fn from_wire(audience: &sockets::Audience<'_>) -> Option<Audience> {
+        Some(Audience {
+            namespace: text(audience.namespace)?,
+            rooms: audience.rooms.iter().map(|room| text(room)).collect::<Option<_>>()?,
+            except: audience.except.iter().map(|room| text(room)).collect::<Option<_>>()?,
+        })
+    }
+}
+
+/// A name that came as bytes.
+pub(crate) fn text(bytes: &[u8]) -> Option<ByteString> {
+    std::str::from_utf8(bytes).ok().map(ByteString::from)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_larger_message_may_go_to_fewer_rooms() {
+        assert_eq!([0, 32 << 10, 1 << 20, 100 << 20].map(Audience::rooms_max), [2_048, 2_048, 64, 1]);
+    }
+}

@@ -1,0 +1,384 @@
+//! Reaching many: the rooms it goes to, who is left out, and what is kept of it; and what else is done with the sockets there.
+//!
+//! Invariants: what is published is encoded once, whatever the number of rooms and members; a socket that is in several of
+//! the rooms receives it once, since each room leaves out the members of those before it, where they are.
+
+use std::{cell::RefCell, rc::Rc, time::Duration};
+
+use bytes::Bytes;
+use bytestring::ByteString;
+use mesh::{
+    room::RoomKey,
+    slot::{self, Want},
+    wire::message::FLAG_VOLATILE,
+};
+use protocol::socketio::Args;
+use smallvec::{SmallVec, smallvec};
+
+use super::{
+    Answers, Asked, Audience, Code, History, Listener, Listing, Page, Present, Published, Reached, Refused, RoomList,
+    SayError, Socket, Sockets,
+    socket::{check, check_event, owned},
+};
+use crate::{
+    config::Class,
+    shard::{
+        commands::{Deed, PAGE_MAX},
+        gateway::{EVERYONE, Leaving, Overlap, Progress, Survey, ear},
+    },
+    util::envelope,
+};
+
+/// Longest idempotency key in bytes (`interface.md` 1.1).
+pub(crate) const ID_BYTES_MAX: usize = 64;
+
+/// Somebody to reach, put together word by word; nothing happens before the last one, such as [`Broadcast::publish`].
+///
+/// Without a room it is everybody in the namespace. A room may be the id of a socket, or what an old client calls its own
+/// (`docs/how-to/old-clients.md`): then it is that socket alone.
+#[must_use]
+pub struct Broadcast<'s, 'g> {
+    socket: &'s mut Socket<'g>,
+    audience: Audience,
+    /// The socket that speaks, unless it is to hear itself.
+    own: Option<ByteString>,
+    volatile: bool,
+    id: ByteString,
+    /// The event name is sent as a JSON number.
+    numeric_event: bool,
+}
+
+impl<'s, 'g> Broadcast<'s, 'g> {
+    pub(super) fn new(socket: &'s mut Socket<'g>, mut audience: Audience, own: Option<ByteString>) -> Self {
+        for room in audience.rooms.iter_mut().chain(&mut audience.except) {
+            *room = socket.room_named(room);
+        }
+        Broadcast { socket, audience, own, volatile: false, id: ByteString::new(), numeric_event: false }
+    }
+
+    /// With what is known of it beforehand.
+    pub(super) fn with(self, volatile: bool, id: ByteString) -> Self {
+        Broadcast { volatile, id, ..self }
+    }
+
+    /// Sends the event name as a JSON number instead of a string.
+    pub(crate) fn numeric_event(self, numeric_event: bool) -> Self {
+        Broadcast { numeric_event, ..self }
+    }
+
+    /// This room too. A socket that is in several of them is reached once, unless it moves from one to another in
+    /// that very moment: rooms are ordered one by one.
+    pub fn to(mut self, room: &str) -> Self {
+        self.audience.rooms.push(self.socket.room_named(room));
+        self
+    }
+
+    /// But not the members of this room, or not the socket whose id this is.
+    pub fn except(mut self, room: &str) -> Self {
+        self.audience.except.push(self.socket.room_named(room));
+        self
+    }
+
+    /// The socket that speaks hears it too.
+    pub fn echo(mut self) -> Self {
+        self.own = None;
+        self
+    }
+
+    /// It is kept in no history, and has no order against others.
+    pub fn volatile(mut self) -> Self {
+        self.volatile = true;
+        self
+    }
+
+    /// A repeat with the same id within two minutes has no effect, and gets the first one's answer.
+    pub fn id(mut self, id: &str) -> Self {
+        self.id = owned(id);
+        self
+    }
+
+    /// Publishes an event. The outcome for several rooms is that all of them took it, or the first refusal.
+    ///
+    /// # Errors
+    /// See [`SayError`]. Nothing was published.
+    pub fn publish(self, event: &str, args: &Args) -> Result<Asked<'s, Published>, SayError> {
+        self.check_args(args)?;
+        self.publish_read(event, args)
+    }
+
+    /// As `publish`, with arguments that a client's packet held: those have been checked.
+    pub(crate) fn publish_read(mut self, event: &str, args: &Args) -> Result<Asked<'s, Published>, SayError> {
+        self.check(event)?;
+        let parts = self.publish_parts(event, args)?;
+        let question = match parts.as_slice() {
+            [part] => *part,
+            parts => self.socket.gateway.union(&self.socket.who, parts),
+        };
+        Ok(Asked::new(self.socket.gateway, question))
+    }
+
+    /// As `publish`, and `then` is told what became of it in each room, in the order in which they were named.
+    ///
+    /// # Errors
+    /// See [`SayError`]. Nothing was published, and `then` is not called.
+    pub fn publish_each(
+        mut self,
+        event: &str,
+        args: &Args,
+        then: impl FnOnce(&mut Socket<'_>, Vec<Result<Published, Refused>>) + 'static,
+    ) -> Result<(), SayError> {
+        self.check_args(args)?;
+        self.check(event)?;
+        let parts = self.publish_parts(event, args)?;
+        let missing = Refused::new(Code::Internal, "nothing is known about the effect");
+        let told = Rc::new(RefCell::new((vec![Err(missing); parts.len()], Some(then))));
+        for (at, part) in parts.into_iter().enumerate() {
+            let told = told.clone();
+            Asked::<Published>::new(self.socket.gateway, part).then(move |socket, outcome| {
+                told.borrow_mut().0[at] = outcome;
+                // Whoever holds the last part is the last to be told.
+                let all = Rc::into_inner(told).map(RefCell::into_inner);
+                if let Some((outcomes, Some(then))) = all {
+                    then(socket, outcomes);
+                }
+            });
+        }
+        Ok(())
+    }
+
+    /// Asks every client for an answer, on all nodes. `then` is called once, when all have answered or been given up, at most
+    /// a quarter of a second after the timeout: with what came, how many were silent, and which nodes were not heard to the
+    /// end. A question has no order against what is published.
+    ///
+    /// # Errors
+    /// See [`SayError`]. Nobody was asked, and `then` is not called.
+    pub fn ask(
+        self,
+        event: &str,
+        args: &Args,
+        timeout: Duration,
+        then: impl FnOnce(&mut Socket<'_>, Answers) + 'static,
+    ) -> Result<(), SayError> {
+        let (socket, survey) = self.into_survey(event, args, timeout)?;
+        socket.gateway.survey(&socket.who, Box::new(then), survey, timeout);
+        Ok(())
+    }
+
+    /// As `ask`, but `observer` gets the number of clients and each reply as soon as they are known.
+    pub(super) fn ask_streaming(
+        self,
+        event: &str,
+        args: &Args,
+        timeout: Duration,
+        observer: impl FnMut(Progress) + 'static,
+    ) -> Result<(), SayError> {
+        let (socket, survey) = self.into_survey(event, args, timeout)?;
+        socket.gateway.stream_survey(Box::new(observer), survey, timeout);
+        Ok(())
+    }
+
+    fn into_survey(
+        self,
+        event: &str,
+        args: &Args,
+        timeout: Duration,
+    ) -> Result<(&'s mut Socket<'g>, Survey), SayError> {
+        self.check_args(args)?;
+        self.check(event)?;
+        let event = envelope::EventName::new(event, self.numeric_event);
+        let Broadcast { socket, mut audience, own, .. } = self;
+        audience.except.extend(own);
+        let (id, back) = (socket.gateway.next_survey_ask(), socket.gateway.next_survey());
+        let payload = envelope::payload(&audience.namespace, event, Some(id), args);
+        let due = socket.now + timeout;
+        Ok((socket, Survey { audience, id, payload, due, back }))
+    }
+
+    /// Reads what the one room that was named holds of its past.
+    ///
+    /// # Errors
+    /// See [`SayError`]. Nothing was asked.
+    pub fn history(self, page: Page<'_>) -> Result<Asked<'s, History>, SayError> {
+        let room = self.one_room()?;
+        let since = page.since.map(|(offset, epoch)| (offset, envelope::lineage(epoch)));
+        let want = Want::Page { limit: page.limit, since, reverse: page.reverse };
+        let question = self.socket.gateway.history(&self.socket.who, &room, want);
+        Ok(Asked::new(self.socket.gateway, question))
+    }
+
+    /// Tells who is present in the one room that was named.
+    ///
+    /// # Errors
+    /// See [`SayError`]. Nothing was asked.
+    pub fn presence(self) -> Result<Asked<'s, Present>, SayError> {
+        let room = self.one_room()?;
+        let question = self.socket.gateway.presence(&self.socket.who, &room);
+        Ok(Asked::new(self.socket.gateway, question))
+    }
+
+    /// See `Speech::listen`.
+    pub(super) fn listen(self, then: impl FnOnce(Result<Listener, Refused>) + 'static) -> Result<(), SayError> {
+        let everyone = self.audience.rooms.is_empty();
+        let room = if everyone { RoomKey::new(&self.audience.namespace, EVERYONE) } else { self.one_room()? };
+        let Broadcast { socket, .. } = self;
+        let (node, question) = (socket.node(), socket.gateway.approach(&room, socket.now));
+        Asked::<History>::new(socket.gateway, question).then(move |socket, outcome| {
+            then(outcome.map(|_| {
+                let (ear, sounds) = ear();
+                socket.gateway.listen(&room, ear);
+                Listener::new(node, room, sounds)
+            }));
+        });
+        Ok(())
+    }
+
+    fn one_room(&self) -> Result<RoomKey, SayError> {
+        self.audience.check(self.socket.names())?;
+        match self.audience.rooms.as_slice() {
+            [room] => Ok(RoomKey::new(&self.audience.namespace, room)),
+            [] | [_, _, ..] => Err(SayError::OneRoom),
+        }
+    }
+
+    /// Tells which sockets there are, on all nodes: those that [`Broadcast::publish`] would reach now. A node that has not
+    /// answered after `patience` is named in the outcome, as with every verb below.
+    ///
+    /// # Errors
+    /// See [`SayError`]. Nobody was asked.
+    pub fn fetch_sockets(self, page: Listing<'_>, patience: Duration) -> Result<Asked<'s, Sockets>, SayError> {
+        let deed = Deed::List { after: owned(page.after), limit: page.limit.clamp(1, PAGE_MAX) };
+        self.order(deed, patience)
+    }
+
+    /// Tells how many sockets there are, on all nodes.
+    ///
+    /// # Errors
+    /// See [`SayError`]. Nobody was asked.
+    pub fn count_sockets(self, patience: Duration) -> Result<Asked<'s, Reached>, SayError> {
+        self.order(Deed::List { after: ByteString::new(), limit: 0 }, patience)
+    }
+
+    /// See `Speech::fetch_rooms`.
+    pub(super) fn fetch_rooms(self, page: Listing<'_>, patience: Duration) -> Result<Asked<'s, RoomList>, SayError> {
+        let deed = Deed::Rooms { after: owned(page.after), limit: page.limit.clamp(1, PAGE_MAX) };
+        self.order(deed, patience)
+    }
+
+    /// Takes them all into these rooms. The outcome comes when they have joined.
+    ///
+    /// # Errors
+    /// See [`SayError`]. Nothing was changed.
+    pub fn sockets_join(self, rooms: &[&str], patience: Duration) -> Result<Asked<'s, Reached>, SayError> {
+        let rooms = self.rooms_to_move(rooms)?;
+        self.order(Deed::Join(rooms), patience)
+    }
+
+    /// Takes them all out of these rooms, when they have heard what was acknowledged to anybody before.
+    ///
+    /// # Errors
+    /// See [`SayError`]. Nothing was changed.
+    pub fn sockets_leave(self, rooms: &[&str], patience: Duration) -> Result<Asked<'s, Reached>, SayError> {
+        let rooms = self.rooms_to_move(rooms)?;
+        self.order(Deed::Leave(rooms), patience)
+    }
+
+    /// Sends them all out of the namespace, as [`Socket::disconnect`], or with `close` closes their connections, as
+    /// [`Socket::close`]; but not before they have heard what was acknowledged to anybody until then.
+    ///
+    /// # Errors
+    /// See [`SayError`]. Nothing was changed.
+    pub fn disconnect_sockets(self, close: bool, patience: Duration) -> Result<Asked<'s, Reached>, SayError> {
+        self.order(Deed::Disconnect(if close { Leaving::Connection } else { Leaving::Namespace }), patience)
+    }
+
+    /// Completes when these sockets have received what was acknowledged so far in `rooms`, or was sent to them by id.
+    pub(crate) fn flush(self, rooms: &[ByteString], patience: Duration) -> Result<Asked<'s, Reached>, SayError> {
+        self.order(Deed::Flush(rooms.to_vec()), patience)
+    }
+
+    fn order<T>(self, deed: Deed, patience: Duration) -> Result<Asked<'s, T>, SayError> {
+        self.audience.check(self.socket.names())?;
+        let Broadcast { socket, mut audience, own, .. } = self;
+        audience.except.extend(own);
+        let question = socket.gateway.order(&socket.who, audience, deed, patience);
+        Ok(Asked::new(socket.gateway, question))
+    }
+
+    fn rooms_to_move(&self, rooms: &[&str]) -> Result<Vec<ByteString>, SayError> {
+        if rooms.iter().any(|room| self.socket.is_socket_id(room)) {
+            return Err(SayError::RoomOfASocket);
+        }
+        let namespace = self.audience.namespace.clone();
+        let moved = Audience { rooms: rooms.iter().map(|room| owned(room)).collect(), ..Audience::new(namespace) };
+        moved.check(self.socket.names())?;
+        Ok(moved.rooms.into_vec())
+    }
+
+    /// Publishes to each of the rooms, or to everybody; the questions, in the order of the rooms.
+    fn publish_parts(&mut self, event: &str, args: &Args) -> Result<SmallVec<[u64; 1]>, SayError> {
+        if self.audience.rooms.len() > Audience::rooms_max(args.weight()) {
+            return Err(SayError::TooManyRooms);
+        }
+        let event = envelope::EventName::new(event, self.numeric_event);
+        let payload = envelope::payload(&self.audience.namespace, event, None, args);
+        Ok(match std::mem::take(&mut self.audience.rooms).as_slice() {
+            [] => smallvec![self.publish_to(EVERYONE, &[], payload)],
+            [room] => smallvec![self.publish_to(room, &[], payload)],
+            rooms => self.publish_to_many(rooms, &payload),
+        })
+    }
+
+    /// Each room leaves out those before it; a socket is reached by itself if it is in none of them.
+    fn publish_to_many(&mut self, all: &[ByteString], payload: &Bytes) -> SmallVec<[u64; 1]> {
+        let is_socket: Vec<bool> = all.iter().map(|room| self.socket.is_socket_id(room)).collect();
+        let rooms = all.iter().zip(&is_socket).filter(|(_, is_socket)| !**is_socket);
+        let rooms: Vec<ByteString> = rooms.map(|(room, _)| room.clone()).collect();
+        let overlap = Overlap::new(&rooms, self.audience.except.len());
+        let mut earlier = 0;
+        let publish = |(room, is_socket): (&ByteString, bool)| {
+            let without = overlap.excluding(if is_socket { rooms.len() } else { earlier });
+            earlier += usize::from(!is_socket);
+            self.publish_to(room, &without, payload.clone())
+        };
+        let parts: SmallVec<[u64; 1]> = all.iter().zip(is_socket).map(publish).collect();
+        if overlap.is_packed() {
+            self.socket.gateway.merge_outward(&parts, &rooms);
+        }
+        parts
+    }
+
+    fn publish_to(&mut self, room: &str, without: &[ByteString], payload: Bytes) -> u64 {
+        let own = self.own.iter();
+        let publish = slot::Publish {
+            room: RoomKey::new(&self.audience.namespace, room),
+            flags: if self.is_volatile(room) { FLAG_VOLATILE } else { 0 },
+            id: self.id.clone(),
+            from: owned(self.socket.user().unwrap_or_default()),
+            except: own.chain(&self.audience.except).chain(without).cloned().collect(),
+            payload,
+        };
+        self.socket.gateway.publish(&self.socket.who, publish, self.socket.now)
+    }
+
+    fn is_volatile(&self, room: &str) -> bool {
+        self.volatile || room == EVERYONE || self.socket.gateway.class_of(&self.audience.namespace) == Class::Ephemeral
+    }
+
+    /// Whether the stock client can read these arguments, and a node carry them.
+    fn check_args(&self, args: &Args) -> Result<(), SayError> {
+        check(args)?;
+        self.socket.gateway.check_size(args)
+    }
+
+    fn check(&self, event: &str) -> Result<(), SayError> {
+        let names = self.socket.names();
+        check_event(event, names)?;
+        self.audience.check(names)?;
+        if self.id.is_empty() {
+            return Ok(());
+        }
+        let rooms = &self.audience.rooms;
+        let kept = !self.volatile && !rooms.is_empty() && !rooms.iter().any(|room| self.socket.is_socket_id(room));
+        if kept && self.id.len() <= ID_BYTES_MAX { Ok(()) } else { Err(SayError::Id) }
+    }
+}

@@ -1,0 +1,371 @@
+//! What waits to be written to one WebSocket: nothing, own bytes, or a stretch of a room's shared log.
+//!
+//! Invariants:
+//! - bytes leave in the order they were given, whole frames only: a partial write is finished before anything else;
+//! - while the kernel takes everything, nothing is kept: the turn's bytes are written from the room's buffer itself;
+//! - what it does not take waits in a `Lag`, and everything later behind that;
+//! - every byte that left is counted once (`take_sent`), and no other.
+
+mod lag;
+
+use std::io;
+
+use bytes::Bytes;
+
+use crate::shard::{
+    room::{Rooms, StreamId},
+    tcp::Tcp,
+};
+use lag::Lag;
+pub(crate) use lag::behind_max;
+
+/// Bytes handed to the kernel in one call while catching up.
+const CATCH_UP_BYTES: usize = 256 * 1024;
+/// What the kernel is given at most so that a connection that is cut off can be told why: the rest of a message, or what TLS has
+/// encrypted ahead.
+const CUT_BYTES_MAX: usize = 128 * 1024;
+
+/// How far a write got.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Progress {
+    /// Everything left.
+    Done,
+    /// The kernel takes no more; somebody must wait until it does.
+    Blocked,
+    /// The log no longer has what the peer needs next.
+    Behind,
+    /// The peer is gone.
+    Broken,
+}
+
+/// See the module.
+#[derive(Debug, Default)]
+pub(crate) struct Outbox {
+    own: Vec<u8>,
+    /// Apart: most have none, and what is written to thousands at a time has to be small.
+    lag: Option<Box<Lag>>,
+    /// Bytes that left and were not asked for.
+    sent: u64,
+}
+
+impl Outbox {
+    /// Room for bytes that only this connection gets; they leave with the next `flush`.
+    pub(crate) fn own(&mut self) -> &mut Vec<u8> {
+        &mut self.own
+    }
+
+    /// Whether the connection is too far behind to be kept even for a moment.
+    pub(crate) fn is_over(&self, queue_bytes: usize) -> bool {
+        self.lag.as_ref().is_some_and(|lag| lag.is_over(queue_bytes))
+    }
+
+    /// To be asked once a second: whether it has been beyond `queue_bytes` for too long without catching up.
+    pub(crate) fn stays_behind(&mut self, queue_bytes: usize) -> bool {
+        self.lag.as_mut().is_some_and(|lag| lag.stays_behind(queue_bytes))
+    }
+
+    /// Bytes that wait.
+    pub(crate) fn behind(&self) -> usize {
+        self.lag.as_ref().map_or(0, |lag| lag.bytes())
+    }
+
+    /// Whether the connection lags.
+    pub(crate) fn is_lagging(&self) -> bool {
+        self.lag.is_some()
+    }
+
+    /// Bytes that left since the last call.
+    pub(crate) fn take_sent(&mut self) -> u64 {
+        std::mem::take(&mut self.sent)
+    }
+
+    /// Writes the own bytes, or queues them behind what waits.
+    pub(crate) fn flush(&mut self, tcp: &Tcp) -> Progress {
+        if self.own.is_empty() {
+            return if self.is_lagging() { Progress::Blocked } else { Progress::Done };
+        }
+        let own = std::mem::take(&mut self.own);
+        self.offer(tcp, &own, |lag, written| lag.push_own(&own, written))
+    }
+
+    /// Writes frames that others get too; what the kernel does not take stays shared with them.
+    pub(crate) fn write_shared(&mut self, tcp: &Tcp, frames: &Bytes) -> Progress {
+        self.offer(tcp, frames, |lag, written| {
+            lag.allow_for(frames);
+            lag.push_shared(frames.slice(written..));
+        })
+    }
+
+    /// Writes a stream's turn (`turn` stands in its log from `start` on), or notes that this connection is behind.
+    ///
+    /// The flag says whether a cursor into the log was made: the log must then be kept (`Rooms::release` ends it).
+    #[inline(always)]
+    pub(crate) fn write_turn(&mut self, tcp: &Tcp, stream: StreamId, start: u64, turn: &[u8]) -> (Progress, bool) {
+        let mut cursor = false;
+        let progress = self.offer(tcp, turn, |lag, written| {
+            lag.allow_for(turn);
+            cursor = lag.push_room(stream, start + written as u64, turn.len() - written);
+        });
+        (progress, cursor)
+    }
+
+    /// Writes frames behind all that was given before. If not all leave, `keep` is told how many bytes did.
+    #[inline(always)]
+    fn offer(&mut self, tcp: &Tcp, frames: &[u8], keep: impl FnOnce(&mut Lag, usize)) -> Progress {
+        if !self.own.is_empty()
+            && let ended @ (Progress::Broken | Progress::Behind) = self.flush(tcp)
+        {
+            return ended;
+        }
+        match &mut self.lag {
+            Some(lag) => keep(lag, 0),
+            None => match write(tcp, frames, &mut self.sent) {
+                Ok(written) if written == frames.len() => return Progress::Done,
+                Ok(written) => keep(self.lag.insert(Box::new(Lag::after(frames, written))), written),
+                Err(error) => return lost(&error),
+            },
+        }
+        Progress::Blocked
+    }
+
+    /// Catches up as far as the kernel lets it. Call when the socket is writable.
+    pub(crate) fn catch_up(&mut self, tcp: &Tcp, rooms: &mut Rooms) -> Progress {
+        while let Some(lag) = self.lag.as_mut().filter(|lag| !lag.is_empty()) {
+            let Some(front) = lag.front(rooms) else { return Progress::Behind };
+            let offered = front.len().min(CATCH_UP_BYTES);
+            let written = match write(tcp, &front[..offered], &mut self.sent) {
+                Ok(written) => written,
+                Err(error) => return lost(&error),
+            };
+            lag.advance(written, rooms);
+            if written < offered {
+                return Progress::Blocked;
+            }
+        }
+        self.lag = None;
+        self.flush(tcp)
+    }
+
+    /// Gives up what waits but for the end of the frame that is under way; whether another frame can follow.
+    pub(crate) fn cut(&mut self, tcp: &Tcp, rooms: &mut Rooms) -> bool {
+        let Some(lag) = self.lag.take() else { return true };
+        let rest = lag.front_frames(rooms, tcp.encrypted_ahead()).filter(|rest| rest.len() <= CUT_BYTES_MAX);
+        let is_whole = rest.is_some();
+        self.own = rest.unwrap_or_default().to_vec();
+        lag.abandon(rooms);
+        is_whole
+    }
+
+    /// Leaves the kernel as much as it can hold, and gives up the rest.
+    pub(crate) fn finish(&mut self, tcp: &Tcp, rooms: &mut Rooms) {
+        if self.flush(tcp) == Progress::Blocked {
+            tcp.allow_unsent();
+            self.catch_up(tcp, rooms);
+        }
+        if let Some(lag) = self.lag.take() {
+            lag.abandon(rooms);
+        }
+    }
+}
+
+/// What a failed write says of the peer: it is gone, unless it took nothing for as long as the kernel was told to be patient.
+fn lost(error: &io::Error) -> Progress {
+    if error.kind() == io::ErrorKind::TimedOut { Progress::Behind } else { Progress::Broken }
+}
+
+/// A non-blocking write, counted in `sent`; 0 when the kernel takes nothing now.
+#[inline(always)]
+fn write(tcp: &Tcp, bytes: &[u8], sent: &mut u64) -> io::Result<usize> {
+    match tcp.try_write(bytes) {
+        Ok(written) => {
+            *sent += written as u64;
+            Ok(written)
+        }
+        Err(error) if error.kind() == io::ErrorKind::WouldBlock => Ok(0),
+        Err(error) => Err(error),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use mesh::room::RoomKey;
+    use protocol::engine::frame;
+    use socket2::SockRef;
+    use tokio::{
+        io::{AsyncRead, AsyncReadExt},
+        net::{TcpListener, TcpStream},
+    };
+
+    use super::*;
+    use crate::{
+        shard::{
+            room::{Form, Saying},
+            tcp,
+        },
+        util::conn_key::ConnKey,
+    };
+
+    /// Two ends of a connection whose kernel takes little.
+    async fn sockets() -> (TcpStream, TcpStream) {
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let near = TcpStream::connect(listener.local_addr().unwrap()).await.unwrap();
+        let (far, _) = listener.accept().await.unwrap();
+        SockRef::from(&near).set_send_buffer_size(8 * 1024).unwrap();
+        near.writable().await.unwrap();
+        (near, far)
+    }
+
+    async fn pair() -> (Tcp, TcpStream) {
+        let (near, far) = sockets().await;
+        (Tcp::plain(near), far)
+    }
+
+    /// Gives a turn to the one member, as `fanout` does.
+    fn turn(outbox: &mut Outbox, tcp: &Tcp, rooms: &mut Rooms, stream: StreamId, bytes: &[u8]) -> Progress {
+        rooms.append(stream.room, &Bytes::copy_from_slice(bytes), Saying::default(), |_| Bytes::new()).unwrap();
+        let (log, _) = rooms.lend(stream).unwrap();
+        let (_, given) = rooms.next_member(stream, log.end()).unwrap();
+        let (progress, cursor) = outbox.write_turn(tcp, stream, given, log.get(given..log.end()).unwrap());
+        rooms.give_back(stream, log, usize::from(cursor), true);
+        progress
+    }
+
+    const MEMBER: ConnKey = ConnKey { index: 0, serial: 0 };
+
+    /// The stream for JSON of a room with one member.
+    fn stream(rooms: &mut Rooms, name: &str) -> StreamId {
+        let room = rooms.find_or_create(&RoomKey::new("/", name));
+        rooms.get_mut(room).unwrap().insert(MEMBER, Form::default());
+        StreamId { room, form: Form::default() }
+    }
+
+    #[tokio::test]
+    async fn a_laggard_gets_every_byte_in_order_once_it_reads() {
+        let (near, far) = pair().await;
+        catches_up(near, far).await;
+    }
+
+    #[tokio::test]
+    async fn a_laggard_behind_tls_gets_every_byte_in_order_once_it_reads() {
+        let (near, far) = sockets().await;
+        let (near, far) = tcp::tests::encrypted(near, far).await;
+        catches_up(near, far).await;
+    }
+
+    async fn catches_up(near: Tcp, mut far: impl AsyncRead + Unpin) {
+        let (mut outbox, mut rooms) = (Outbox::default(), Rooms::new(usize::MAX / 4));
+        let (a, b) = (stream(&mut rooms, "a"), stream(&mut rooms, "b"));
+        let mut expected = Vec::new();
+        for n in 0..4_000u32 {
+            let bytes = format!("<{n:0>400}>").into_bytes();
+            expected.extend_from_slice(&bytes);
+            if n % 7 == 0 {
+                outbox.own().extend_from_slice(&bytes);
+                outbox.flush(&near);
+            } else if n % 5 == 0 {
+                outbox.write_shared(&near, &bytes.into());
+            } else {
+                turn(&mut outbox, &near, &mut rooms, if n % 3 == 0 { a } else { b }, &bytes);
+            }
+        }
+        assert!(outbox.is_lagging(), "the kernel took everything: nothing was tested");
+        let read = async {
+            let mut got = vec![0; expected.len()];
+            far.read_exact(&mut got).await.unwrap();
+            got
+        };
+        let write = async {
+            while outbox.catch_up(&near, &mut rooms) == Progress::Blocked {
+                near.writable().await.unwrap();
+            }
+        };
+        let (got, ()) = tokio::join!(read, write);
+        assert!(got == expected, "bytes were lost, repeated or reordered");
+        assert_eq!(outbox.take_sent(), expected.len() as u64);
+        rooms.get_mut(a.room).unwrap().remove(&MEMBER);
+        rooms.remove_if_unused(a.room);
+        assert!(!outbox.is_over(0) && rooms.find(&RoomKey::new("/", "a")).is_none(), "something is still held");
+    }
+
+    #[tokio::test]
+    async fn a_laggard_that_fell_out_of_the_log_is_told_so() {
+        let (near, _far) = pair().await;
+        let (mut outbox, mut rooms) = (Outbox::default(), Rooms::new(1_024));
+        let room = stream(&mut rooms, "a");
+        while turn(&mut outbox, &near, &mut rooms, room, &[0; 4_096]) == Progress::Done {}
+        for _ in 0..=behind_max(1_024) / 4_096 {
+            turn(&mut outbox, &near, &mut rooms, room, &[0; 4_096]);
+        }
+        assert!(outbox.is_over(1_024));
+        assert_eq!(outbox.catch_up(&near, &mut rooms), Progress::Behind);
+    }
+
+    /// Two ends of a connection, ours as a client's is.
+    async fn client() -> (TcpStream, TcpStream) {
+        let (near, far) = sockets().await;
+        SockRef::from(&near).set_send_buffer_size(200 * 1024).unwrap();
+        // Or what is on its way could fill that, and leave no room for last words.
+        SockRef::from(&far).set_recv_buffer_size(64 * 1024).unwrap();
+        tcp::limit_unsent(&near);
+        (near, far)
+    }
+
+    #[tokio::test]
+    async fn who_is_cut_off_gets_whole_frames_and_then_the_last_word() {
+        for read_before in [0, 300_000] {
+            let (near, far) = client().await;
+            is_cut_off(Tcp::plain(near), far, read_before).await;
+            let (near, far) = client().await;
+            let (near, far) = tcp::tests::encrypted(near, far).await;
+            is_cut_off(near, far, read_before).await;
+        }
+    }
+
+    async fn is_cut_off(near: Tcp, mut far: impl AsyncRead + Unpin, read_before: usize) {
+        let (mut outbox, mut rooms) = (Outbox::default(), Rooms::new(usize::MAX / 4));
+        let (room, mut one, mut got) = (stream(&mut rooms, "a"), Vec::new(), Vec::new());
+        frame::put_text(&mut one, &[&[b'x'; 997]]);
+        turn(&mut outbox, &near, &mut rooms, room, &one.repeat(10_000));
+        while got.len() < read_before {
+            far.read_buf(&mut got).await.unwrap();
+            assert_eq!(outbox.catch_up(&near, &mut rooms), Progress::Blocked);
+        }
+        assert!(outbox.cut(&near, &mut rooms));
+        outbox.own().extend_from_slice(b"bye");
+        outbox.finish(&near, &mut rooms);
+        near.shut_down_write();
+        far.read_to_end(&mut got).await.unwrap();
+        let frames = got.strip_suffix(b"bye").expect("no last word");
+        assert!(frames.chunks(one.len()).all(|frame| frame == one), "a frame is torn");
+        assert!(frames.len() < 10_000 * one.len(), "nothing was cut");
+    }
+
+    #[tokio::test]
+    async fn what_waits_at_an_orderly_end_is_left_to_the_kernel() {
+        let (near, mut far) = client().await;
+        let (near, mut outbox, mut rooms) = (Tcp::plain(near), Outbox::default(), Rooms::new(usize::MAX / 4));
+        let (room, mut said) = (stream(&mut rooms, "a"), 0);
+        while outbox.behind() < 50_000 {
+            turn(&mut outbox, &near, &mut rooms, room, &[0; 4_096]);
+            said += 4_096;
+        }
+        outbox.finish(&near, &mut rooms);
+        near.shut_down_write();
+        assert_eq!(far.read_to_end(&mut Vec::new()).await.unwrap(), said);
+    }
+
+    #[tokio::test]
+    async fn a_peer_that_is_gone_is_not_taken_for_one_that_is_behind() {
+        let (near, far) = pair().await;
+        let (mut outbox, mut rooms) = (Outbox::default(), Rooms::new(usize::MAX / 4));
+        let room = stream(&mut rooms, "a");
+        while turn(&mut outbox, &near, &mut rooms, room, &[0; 4_096]) == Progress::Done {}
+        drop(far);
+        let mut progress = Progress::Blocked;
+        while progress == Progress::Blocked {
+            near.writable().await.unwrap();
+            progress = outbox.catch_up(&near, &mut rooms);
+        }
+        assert_eq!(progress, Progress::Broken);
+    }
+}

@@ -1,0 +1,268 @@
+//! What one connection is behind, and whether that is too much.
+//!
+//! Invariants:
+//! - segments are whole frames, but for the beginning of the first: `open` says where its next frame starts;
+//! - what others get too is not copied: it is a cursor into a room's log, or shared bytes;
+//! - own bytes wait in as few segments as their place between those of rooms allows: however small an answer is, it costs its
+//!   bytes;
+//! - rooms and own answers are bounded apart: a large answer over a slow line is no reason to cut anybody off;
+//! - neither is a burst: a connection beyond `limits.queue_bytes` stays open while it catches up, as far as [`behind_max`];
+//! - both bounds grow with the size of what is queued, so that a few large messages never cut off a client that reads them.
+
+use std::collections::VecDeque;
+
+use bytes::{Buf, Bytes, BytesMut};
+use protocol::engine::{burst_allowance, frame::next_frame};
+
+use crate::shard::room::{Rooms, StreamId};
+
+/// Answers that may wait for one connection: two of the largest histories, or `limits.queue_bytes` if that is more.
+const OWN_BYTES_MAX: usize = 8 * 1024 * 1024;
+/// This many frames of the size of the largest one may wait in addition.
+const OWN_LARGE_FRAMES: usize = 4;
+/// What a burst of small messages may put a connection behind beyond `limits.queue_bytes`.
+const BURST_BYTES: usize = 4 * 1024 * 1024;
+/// Looks in a row, a second apart, at which a connection may be beyond `limits.queue_bytes` without having gained: a lost packet or
+/// a change of the radio cell is over by then.
+const STRIKES_MAX: u8 = 5;
+
+/// How far a connection may be behind its rooms, and so what their logs keep, apart from the allowance for large messages.
+pub(crate) fn behind_max(queue_bytes: usize) -> usize {
+    queue_bytes + BURST_BYTES
+}
+
+/// One stretch of what a connection is behind.
+#[derive(Debug)]
+enum Segment {
+    /// Bytes only this connection gets.
+    Own(BytesMut),
+    /// What a room said, as all members get it who can come back and are equally far.
+    Shared(Bytes),
+    /// A room's log from one position to another.
+    Room { stream: StreamId, from: u64, to: u64 },
+}
+
+/// See the module.
+#[derive(Debug, Default)]
+pub(super) struct Lag {
+    segments: VecDeque<Segment>,
+    /// Bytes of those that rooms said.
+    room_bytes: usize,
+    /// Bytes of those that only this connection gets.
+    own_bytes: usize,
+    /// The largest frame that a room added.
+    largest_in_rooms: usize,
+    /// The largest frame among its own bytes.
+    largest_own: usize,
+    /// The first so many bytes are the rest of a frame whose beginning has left.
+    open: usize,
+    /// What waited at the last look.
+    seen: usize,
+    strikes: u8,
+}
+
+impl Lag {
+    /// Of a connection that took only `written` bytes of `frames`; the rest has to be pushed first.
+    pub(super) fn after(frames: &[u8], written: usize) -> Lag {
+        Lag { open: boundary(frames, 0, written) - written, ..Lag::default() }
+    }
+
+    /// Bytes that wait.
+    pub(super) fn bytes(&self) -> usize {
+        self.room_bytes + self.own_bytes
+    }
+
+    /// Whether nothing does.
+    pub(super) fn is_empty(&self) -> bool {
+        self.segments.is_empty()
+    }
+
+    /// Whether it is too much even for a moment. Tiny messages of rooms that take turns cost more in segments than in bytes.
+    pub(super) fn is_over(&self, queue_bytes: usize) -> bool {
+        self.room_bytes + self.segments.len() * size_of::<Segment>()
+            > behind_max(queue_bytes) + burst_allowance(self.largest_in_rooms)
+            || self.own_bytes > OWN_BYTES_MAX.max(queue_bytes) + OWN_LARGE_FRAMES * self.largest_own
+    }
+
+    /// To be asked once a second: whether it has been beyond `queue_bytes` for too long without catching up.
+    pub(super) fn stays_behind(&mut self, queue_bytes: usize) -> bool {
+        let gained = self.bytes() < self.seen;
+        self.seen = self.bytes();
+        self.strikes = if gained || self.room_bytes <= queue_bytes { 0 } else { self.strikes.saturating_add(1) };
+        self.strikes > STRIKES_MAX
+    }
+
+    /// Adds frames that only this connection gets, except for the first `written` bytes.
+    pub(super) fn push_own(&mut self, frames: &[u8], written: usize) {
+        self.largest_own = self.largest_own.max(largest_frame(frames));
+        let bytes = &frames[written..];
+        self.own_bytes += bytes.len();
+        if let Some(Segment::Own(last)) = self.segments.back_mut() {
+            return last.extend_from_slice(bytes);
+        }
+        self.segments.push_back(Segment::Own(bytes.into()));
+    }
+
+    /// Raises the allowance for large messages to suit these frames of a room, which are about to be added.
+    pub(super) fn allow_for(&mut self, frames: &[u8]) {
+        // Most turns are too short to raise it, and need not be parsed.
+        if burst_allowance(frames.len()) > burst_allowance(self.largest_in_rooms) {
+            self.largest_in_rooms = self.largest_in_rooms.max(largest_frame(frames));
+        }
+    }
+
+    /// Adds what a room said and no log has.
+    pub(super) fn push_shared(&mut self, bytes: Bytes) {
+        self.room_bytes += bytes.len();
+        self.segments.push_back(Segment::Shared(bytes));
+    }
+
+    /// Adds so many bytes of a room's log; whether that made a new cursor.
+    pub(super) fn push_room(&mut self, stream: StreamId, from: u64, bytes: usize) -> bool {
+        self.room_bytes += bytes;
+        let to = from + bytes as u64;
+        if let Some(Segment::Room { stream: last, to: end, .. }) = self.segments.back_mut()
+            && (*last, *end) == (stream, from)
+        {
+            *end = to;
+            return false;
+        }
+        self.segments.push_back(Segment::Room { stream, from, to });
+        true
+    }
+
+    /// What has to leave next; `None` if nothing waits, or the log no longer has it.
+    pub(super) fn front<'a>(&'a self, rooms: &'a Rooms) -> Option<&'a [u8]> {
+        match self.segments.front()? {
+            Segment::Own(bytes) => Some(bytes),
+            Segment::Shared(bytes) => Some(bytes),
+            Segment::Room { stream, from, to } => rooms.log(*stream, *from, *to),
+        }
+    }
+
+    /// The least of `front` that has `bytes` bytes and ends between two frames.
+    pub(super) fn front_frames<'a>(&'a self, rooms: &'a Rooms, bytes: usize) -> Option<&'a [u8]> {
+        let front = self.front(rooms)?;
+        front.get(..boundary(front, self.open, bytes))
+    }
+
+    /// So many bytes of `front` have left.
+    pub(super) fn advance(&mut self, written: usize, rooms: &mut Rooms) {
+        self.open = self.front_frames(rooms, written).map_or(0, |frames| frames.len() - written);
+        let (waiting, finished) = match self.segments.front_mut() {
+            None => return,
+            Some(Segment::Own(bytes)) => {
+                bytes.advance(written);
+                (&mut self.own_bytes, bytes.is_empty())
+            }
+            Some(Segment::Shared(bytes)) => {
+                bytes.advance(written);
+                (&mut self.room_bytes, bytes.is_empty())
+            }
+            Some(Segment::Room { from, to, .. }) => {
+                *from += written as u64;
+                (&mut self.room_bytes, from == to)
+            }
+        };
+        *waiting -= written;
+        if finished && let Some(Segment::Room { stream, .. }) = self.segments.pop_front() {
+            rooms.release(stream);
+        }
+    }
+
+    /// Gives up all of it.
+    pub(super) fn abandon(self, rooms: &mut Rooms) {
+        for segment in self.segments {
+            if let Segment::Room { stream, .. } = segment {
+                rooms.release(stream);
+            }
+        }
+    }
+}
+
+/// The length of the largest of these frames.
+fn largest_frame(mut frames: &[u8]) -> usize {
+    let mut largest = 0;
+    while let Ok(Some((_, _, length))) = next_frame(frames) {
+        largest = largest.max(length);
+        frames = &frames[length..];
+    }
+    largest
+}
+
+/// The first place between two frames that is not before `least`; one of them starts at `start`.
+fn boundary(bytes: &[u8], mut start: usize, least: usize) -> usize {
+    while start < least {
+        let Some(Ok(Some((_, _, length)))) = bytes.get(start..).map(next_frame) else { return bytes.len() };
+        start += length;
+    }
+    start
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const QUEUE: usize = 1_000;
+
+    fn behind(bytes: usize) -> Lag {
+        let mut lag = Lag::default();
+        lag.push_shared(vec![0; bytes].into());
+        lag
+    }
+
+    #[test]
+    fn many_small_answers_wait_in_one_segment() {
+        let mut lag = Lag::default();
+        (0..1_000).for_each(|_| lag.push_own(&[0x8a, 0], 0));
+        assert_eq!((lag.segments.len(), lag.bytes()), (1, 2_000));
+    }
+
+    #[test]
+    fn beyond_the_limit_a_connection_is_kept_while_it_gains_and_for_five_seconds_more() {
+        let (mut lag, mut rooms) = (behind(10 * QUEUE), Rooms::default());
+        for _ in 0..20 {
+            lag.advance(1, &mut rooms);
+            assert!(!lag.stays_behind(QUEUE));
+        }
+        assert_eq!((1..20).find(|_| lag.stays_behind(QUEUE)), Some(6));
+    }
+
+    #[test]
+    fn within_the_limit_nobody_has_to_gain_and_answers_do_not_count() {
+        let mut lag = behind(QUEUE);
+        lag.push_own(&[0; 10 * QUEUE], 0);
+        assert!((0..20).all(|_| !lag.stays_behind(QUEUE)));
+    }
+
+    #[test]
+    fn the_bounds_grow_with_the_size_of_the_messages() {
+        for (size, in_rooms, own) in [(1_000_000, 20, 12), (20_000_000, 4, 4)] {
+            let mut frame = Vec::new();
+            protocol::engine::frame::put_text(&mut frame, &[&vec![b'x'; size]]);
+            let frame = Bytes::from(frame);
+            let fitting = |push: &dyn Fn(&mut Lag)| {
+                let mut lag = Lag::default();
+                let fits = |_: &usize| {
+                    push(&mut lag);
+                    !lag.is_over(QUEUE)
+                };
+                (0..100).take_while(fits).count()
+            };
+            let from_room = |lag: &mut Lag| {
+                lag.allow_for(&frame);
+                lag.push_shared(frame.clone());
+            };
+            assert_eq!(fitting(&from_room), in_rooms);
+            assert_eq!(fitting(&|lag| lag.push_own(&frame, 0)), own);
+        }
+    }
+
+    #[test]
+    fn a_burst_has_a_bound_in_which_its_bookkeeping_counts() {
+        assert!(!behind(BURST_BYTES).is_over(QUEUE) && behind(BURST_BYTES + QUEUE).is_over(QUEUE));
+        let mut lag = Lag::default();
+        (0..BURST_BYTES / 16).for_each(|_| lag.push_shared(Bytes::from_static(b"x")));
+        assert!(lag.is_over(QUEUE));
+    }
+}

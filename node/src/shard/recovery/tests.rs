@@ -1,0 +1,169 @@
+//! Records, tokens and decisions: what is kept reads back, and each way to `recovered: false` is found.
+//!
+//! Invariant: no test here needs a connection, a clock or the mesh.
+
+use std::time::Duration;
+
+use mesh::room::RoomKey;
+
+use super::*;
+use crate::{metrics::RecoveryResult, shard::room::Manner};
+
+const WINDOW: Duration = Duration::from_secs(120);
+
+fn fenced(name: &str, n: u64) -> RecordedRoom {
+    RecordedRoom {
+        name: name.to_owned(),
+        fence: Some(Fence { lineage: 7, n }),
+        manner: Manner { asked: true, ..Manner::default() },
+    }
+}
+
+fn record(kind: Kind, claim: u64, rooms: Vec<RecordedRoom>) -> Record {
+    Record { kind, claim, socket: "s".to_owned(), node: 1, user: Some("ada".to_owned()), rooms, crowded: false }
+}
+
+fn seen(n: u64, record: Record) -> Seen {
+    Seen { n, time_ms: n * 1_000, record }
+}
+
+fn token(positions: &[(&str, u64, u64)]) -> String {
+    let mut all = Positions::default();
+    for (room, lineage, n) in positions {
+        all.advance(place(&RoomKey::new("/", room), *lineage), *n);
+    }
+    all.to_token()
+}
+
+#[test]
+fn a_token_reads_back_and_equal_positions_are_equal_tokens() {
+    let there = token(&[("a", 1, 5), ("b", 1, 1 << 50)]);
+    assert_eq!(there, token(&[("b", 1, 1 << 50), ("a", 1, 5)]), "whatever came first");
+    let back = Positions::of_token(&there).unwrap();
+    assert_eq!(back.at(place(&RoomKey::new("/", "b"), 1)), Some(1 << 50));
+    assert_eq!(back.at(place(&RoomKey::new("/", "b"), 2)), None, "another lineage is another place");
+    assert_eq!(Positions::of_token(&token(&[])), Some(Positions::default()));
+    assert!(there.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-_".contains(&byte)), "needs no escapes");
+}
+
+#[test]
+fn what_is_no_token_is_told_from_one() {
+    let good = token(&[("a", 1, 5)]);
+    for bad in ["", "hello", "AQ", &good[1..], &good[..good.len() - 1], &"A".repeat(4_000)] {
+        assert_eq!(Positions::of_token(bad), None, "{bad}");
+    }
+    let mut other = good.into_bytes();
+    other[4] ^= 1;
+    assert_eq!(Positions::of_token(std::str::from_utf8(&other).unwrap()), None);
+}
+
+#[test]
+fn a_position_never_goes_back() {
+    let mut positions = Positions::default();
+    positions.advance(1, 9);
+    positions.advance(1, 4);
+    assert_eq!(positions.at(1), Some(9));
+    positions.forget(1);
+    assert_eq!(positions, Positions::default());
+}
+
+#[test]
+fn the_newest_claim_wins_and_the_newest_record_counts() {
+    let all = [
+        seen(1, record(Kind::Live, 0, vec![])),
+        seen(2, record(Kind::Live, 0, vec![fenced("a", 1)])),
+        seen(3, Record::claim(2)),
+    ];
+    assert_eq!(choose(&all, 3, WINDOW), Ok(record(Kind::Live, 0, vec![fenced("a", 1)])));
+    let later = [&all[..], &[seen(4, Record::claim(3))]].concat();
+    assert_eq!(choose(&later, 3, WINDOW), Err(RecoveryResult::Taken));
+    assert!(choose(&later, 4, WINDOW).is_ok());
+}
+
+#[test]
+fn what_an_earlier_holder_still_wrote_does_not_count() {
+    let all = [
+        seen(1, record(Kind::Live, 0, vec![])),
+        seen(2, Record::claim(2)),
+        seen(3, record(Kind::Live, 2, vec![fenced("a", 1)])),
+        // The socket that was closed for the claim.
+        seen(4, record(Kind::Away, 0, vec![])),
+        seen(5, Record::claim(3)),
+    ];
+    assert_eq!(choose(&all, 5, WINDOW), Ok(record(Kind::Live, 2, vec![fenced("a", 1)])));
+}
+
+#[test]
+fn a_claim_without_a_record_leaves_the_session_as_it_was() {
+    let all = [seen(1, record(Kind::Live, 0, vec![])), seen(2, Record::claim(2)), seen(3, Record::claim(3))];
+    assert!(choose(&all, 3, WINDOW).is_ok(), "who claimed it died before its client was told");
+    assert_eq!(choose(&all[1..], 3, WINDOW), Err(RecoveryResult::Unknown));
+}
+
+#[test]
+fn a_session_that_was_ended_or_is_too_old_is_over() {
+    let ended = [seen(1, record(Kind::Ended, 0, vec![])), seen(2, Record::claim(2))];
+    assert_eq!(choose(&ended, 2, WINDOW), Err(RecoveryResult::Ended));
+    let away = |n| [seen(1, record(Kind::Away, 0, vec![])), seen(n, Record::claim(2))];
+    assert!(choose(&away(121), 121, WINDOW).is_ok());
+    assert_eq!(choose(&away(122), 122, WINDOW), Err(RecoveryResult::Expired));
+}
+
+#[test]
+fn a_crowded_session_does_not_come_back() {
+    let crowded = Record { crowded: true, ..record(Kind::Live, 0, vec![]) };
+    assert_eq!(choose(&[seen(1, crowded), seen(2, Record::claim(2))], 2, WINDOW), Err(RecoveryResult::TooManyRooms));
+}
+
+#[test]
+fn a_room_goes_on_from_the_token_and_never_from_before_the_fence() {
+    let record = record(Kind::Live, 0, vec![fenced("a", 10), fenced("b", 10), fenced("c", 10)]);
+    // b from another time in it, c from another lineage of it.
+    let token = token(&[("a", 7, 15), ("b", 7, 4), ("c", 6, 99), ("left", 7, 3)]);
+    let after: Vec<u64> =
+        plan("/", &record, Some("ada"), None, Some(&token)).unwrap().iter().map(|plan| plan.after).collect();
+    assert_eq!(after, [15, 10, 10]);
+    let none: Vec<u64> = plan("/", &record, Some("ada"), None, None).unwrap().iter().map(|plan| plan.after).collect();
+    assert_eq!(none, [10, 10, 10], "nothing was sent to a client without a token");
+}
+
+#[test]
+fn a_plan_is_refused_for_another_user_a_foreign_token_and_a_room_on_the_way() {
+    let good = record(Kind::Live, 0, vec![fenced("user:ada", 1)]);
+    let tried = |record: &Record, user, own, token| plan("/", record, user, own, token).map(|_| ());
+    assert_eq!(tried(&good, Some("ada"), Some("user:ada"), None), Ok(()));
+    assert_eq!(tried(&good, Some("bob"), Some("user:bob"), None), Err(RecoveryResult::OtherUser));
+    assert_eq!(tried(&good, None, None, None), Err(RecoveryResult::OtherUser));
+    assert_eq!(tried(&good, Some("ada"), Some("user:ada"), Some("hello")), Err(RecoveryResult::BadToken));
+    let entering = RecordedRoom { fence: None, ..fenced("a", 1) };
+    let entering = record(Kind::Live, 0, vec![fenced("user:ada", 1), entering]);
+    assert_eq!(tried(&entering, Some("ada"), Some("user:ada"), None), Err(RecoveryResult::Unfenced));
+    let early = record(Kind::Live, 0, vec![]);
+    assert_eq!(tried(&early, Some("ada"), Some("user:ada"), None), Err(RecoveryResult::Unfenced));
+}
+
+#[test]
+fn a_record_reads_back_and_a_later_ones_fields_are_passed_over() {
+    let record = record(Kind::Away, 3, vec![fenced("a", 1)]);
+    assert_eq!(Record::decode(&record.encode()), Some(record));
+    let later = br#"{"kind":"live","claim":0,"socket":"s","node":1,"later":[1]}"#;
+    assert_eq!(Record::decode(later).map(|record| record.kind), Some(Kind::Live));
+    assert_eq!(Record::decode(b"{}"), None);
+}
+
+#[test]
+fn a_client_asks_in_its_auth_where_the_namespace_lets_it() {
+    let pid = pid([7; 16]);
+    let auth = format!(r#"{{"recovery":true,"pid":"{pid}","offset":"o","token":{{"deep":[1]}}}}"#);
+    let back = Some(Wish::Return { pid: pid.clone(), token: Some("o".to_owned()) });
+    assert_eq!(Wish::of(Recovery::Asked, Some(&auth)), back);
+    assert_eq!(Wish::of(Recovery::Off, Some(&auth)), None);
+    assert_eq!(Wish::of(Recovery::Asked, Some(&format!(r#"{{"pid":"{pid}"}}"#))), None);
+    assert_eq!(Wish::of(Recovery::Asked, Some(r#"{"recovery":true}"#)), Some(Wish::Begin));
+    assert_eq!(Wish::of(Recovery::Always, None), Some(Wish::Begin));
+    assert_eq!(Wish::of(Recovery::Always, Some(r#"{"pid":7}"#)), Some(Wish::Begin));
+    assert_eq!(Wish::of(Recovery::Always, Some(r#"{"pid":"short"}"#)), Some(Wish::Begin));
+    let odd = format!(r#"{{"pid":"{pid}","offset":7}}"#);
+    let unreadable = Some(Wish::Return { pid, token: Some(String::new()) });
+    assert_eq!(Wish::of(Recovery::Always, Some(&odd)), unreadable, "no token of ours, and not none");
+}

@@ -1,0 +1,143 @@
+//! Fetches the keys that the issuer of tokens publishes at a URL (`auth.jwt.jwks`).
+//!
+//! - One task fetches, so there is at most one request at a time, and only to the configured URL.
+//! - A client whose token names an unknown key waits for the next fetch. It can bring that fetch forward, but no closer than
+//!   [`PAUSE`] to the previous one.
+//! - A failed fetch keeps the known keys and is retried with backoff.
+
+use std::{sync::Arc, time::Duration};
+
+use http::StatusCode;
+use tokio::{
+    sync::{Notify, Semaphore, watch},
+    time::{sleep, timeout},
+};
+
+use super::{BadToken, Keys, keys::Found};
+use crate::{
+    config::{Algorithm, Url},
+    metrics::ReloadResult,
+    shard::context::Context,
+    util::http_client::{Client, Limits},
+};
+
+/// How often the set is looked at.
+const REFRESH: Duration = Duration::from_secs(300);
+/// The shortest time between two looks that clients can bring about.
+const PAUSE: Duration = Duration::from_secs(5);
+/// The first wait after a failure. It doubles up to `REFRESH`.
+const RETRY: Duration = Duration::from_secs(1);
+/// How long a node waits with its first client until the issuer has answered.
+const FIRST: Duration = Duration::from_secs(10);
+const LIMITS: Limits = Limits { timeout: Duration::from_secs(5), answer_bytes: 1 << 20, concurrency: 1 };
+/// How long a client waits for a fetch. The one in progress, the pause and the next one take at most 15 seconds.
+const WAIT_MAX: Duration = Duration::from_secs(16);
+/// The memory that waiting clients may hold.
+const WAITING_BYTES_MAX: usize = 64 << 20;
+/// What a waiting client holds besides its credentials.
+const WAITER_BYTES: usize = 1_024;
+
+/// The issuer of tokens.
+#[derive(Debug)]
+pub(crate) struct Issuer {
+    client: Client,
+    /// Notified when a client needs a fetch.
+    needed: Notify,
+    progress: watch::Sender<Progress>,
+    waiting_bytes: Arc<Semaphore>,
+}
+
+/// Counts fetches, so that a client can wait for one that started after it arrived.
+#[derive(Clone, Copy, Debug, Default)]
+struct Progress {
+    started: u64,
+    finished: u64,
+    /// The number of the last fetch that returned a set.
+    succeeded: u64,
+}
+
+impl Issuer {
+    /// Sends no request yet.
+    pub(crate) fn new(url: &Url) -> Result<Issuer, String> {
+        Ok(Issuer {
+            client: Client::new(url, None, LIMITS)?,
+            needed: Notify::new(),
+            progress: watch::Sender::default(),
+            waiting_bytes: Arc::new(Semaphore::new(WAITING_BYTES_MAX)),
+        })
+    }
+
+    /// The keys that it publishes now.
+    ///
+    /// # Errors
+    /// A sentence that says why there are none.
+    pub(crate) async fn keys(&self, algorithm: Algorithm) -> Result<Keys, String> {
+        self.fetch(algorithm).await?.complete()
+    }
+
+    async fn fetch(&self, algorithm: Algorithm) -> Result<Found, String> {
+        let answer = self.client.get().await.map_err(|error| format!("auth.jwt.jwks: {error}"))?;
+        if answer.status != StatusCode::OK {
+            return Err(format!("auth.jwt.jwks is answered {}", answer.status));
+        }
+        Found::in_set(&answer.body, algorithm, "auth.jwt.jwks")
+    }
+
+    /// Requests a fetch at once and returns a future for its end. The caller holds `bytes` of memory while it waits.
+    ///
+    /// The future fails if the fetch does, or if too many clients are waiting: the token may be valid, so its client should retry.
+    pub(super) fn refetch(&self, bytes: usize) -> impl Future<Output = Result<(), BadToken>> + use<> {
+        let weight = u32::try_from(bytes + WAITER_BYTES).unwrap_or(u32::MAX);
+        let permit = self.waiting_bytes.clone().try_acquire_many_owned(weight);
+        let mut progress = self.progress.subscribe();
+        let next = progress.borrow().started + 1;
+        self.needed.notify_one();
+        async move {
+            let _permit = permit.map_err(|_| BadToken::NoKeys)?;
+            let finished = timeout(WAIT_MAX, progress.wait_for(|progress| progress.finished >= next)).await;
+            let fetched = finished.is_ok_and(|progress| progress.is_ok_and(|progress| progress.succeeded >= next));
+            if fetched { Ok(()) } else { Err(BadToken::NoKeys) }
+        }
+    }
+}
+
+/// Keeps the node's keys equal to the issuer's. Never returns.
+pub(super) async fn follow(context: &Context, issuer: &Issuer) {
+    let (gate, reloads) = (&context.gate, &context.metrics.token_key_reloads);
+    let mut wait = RETRY;
+    loop {
+        let algorithm = gate.auth.load().jwt.algorithm;
+        issuer.progress.send_modify(|progress| progress.started += 1);
+        match issuer.fetch(algorithm).await {
+            Ok(found) => {
+                wait = REFRESH;
+                if gate.take_keys(found) {
+                    reloads.of(ReloadResult::Replaced).inc();
+                    tracing::info!("the issuer of tokens has other keys than before");
+                }
+                issuer.progress.send_modify(|progress| progress.succeeded = progress.started);
+            }
+            Err(error) => {
+                reloads.of(ReloadResult::Refused).inc();
+                wait = if wait == REFRESH { RETRY } else { REFRESH.min(wait * 2) };
+                tracing::error!(%error, again = ?wait, "no keys from the issuer of tokens; those that are known go on");
+            }
+        }
+        issuer.progress.send_modify(|progress| progress.finished = progress.started);
+        sleep(wait.min(PAUSE)).await;
+        // Ends when the next fetch is due or a client needs it.
+        let _ = timeout(wait.saturating_sub(PAUSE), issuer.needed.notified()).await;
+    }
+}
+
+/// Waits until there are keys, or long enough.
+pub(crate) async fn first_keys(context: &Context) {
+    let there = timeout(FIRST, async {
+        while context.gate.lacks_keys() {
+            sleep(Duration::from_millis(20)).await;
+        }
+    });
+    if there.await.is_err() {
+        tracing::error!("serving without the keys of tokens: clients who show one are refused until they are there");
+    }
+}

@@ -1,0 +1,246 @@
+//! The keys that tokens are verified with, from a key file or a JSON Web Key Set.
+//!
+//! All keys serve the configured algorithm; other keys of a set are skipped. A set that can be parsed always replaces the
+//! previous one, even if it has no usable key, so that a withdrawn key stops working. Keys are never printed.
+
+use std::{fmt, path::Path};
+
+use base64::{Engine, engine::general_purpose::URL_SAFE_NO_PAD};
+use ring::{
+    hmac,
+    signature::{
+        ECDSA_P256_SHA256_FIXED, ED25519, RSA_PKCS1_2048_8192_SHA256, UnparsedPublicKey, VerificationAlgorithm,
+    },
+};
+use serde::Deserialize;
+
+use super::{BadToken, public_key};
+use crate::{
+    config::{Algorithm, Jwt, KeySet, judge_key, previous_of, read_key_file},
+    util::key_file::{BOM, read_pem, read_text},
+};
+
+/// The keys in use.
+#[derive(Debug, PartialEq)]
+pub(crate) struct Keys {
+    algorithm: Algorithm,
+    /// `None` until the issuer's set has been fetched.
+    keys: Option<Vec<Key>>,
+}
+
+/// The result of reading keys: a running node uses them even if there is a problem, which it logs.
+pub(super) struct Found {
+    pub(super) keys: Keys,
+    /// Why the set has no usable key, or why one was skipped.
+    pub(super) problem: Option<String>,
+}
+
+/// A secret, or a public key in the form that its algorithm takes.
+#[derive(PartialEq)]
+struct Key {
+    name: Option<String>,
+    bytes: Vec<u8>,
+}
+
+/// What an algorithm needs.
+enum Method {
+    Secret(hmac::Algorithm),
+    Public(&'static dyn VerificationAlgorithm),
+}
+
+impl Keys {
+    /// Reads the files that the configuration names. Keys at a URL are not fetched here.
+    ///
+    /// # Errors
+    /// A sentence that names the file and the cause. A set without a usable key is an error.
+    pub(crate) fn read(jwt: &Jwt) -> Result<Keys, String> {
+        Keys::reread(jwt)?.complete()
+    }
+
+    /// Reads the files of a running node again.
+    pub(super) fn reread(jwt: &Jwt) -> Result<Found, String> {
+        let algorithm = jwt.algorithm;
+        if let Some(KeySet::File(path)) = &jwt.jwks {
+            return Found::in_set(&read_text(path)?, algorithm, &path.display().to_string());
+        }
+        let Some(path) = &jwt.key_file else {
+            return Ok(Found { keys: Keys { algorithm, keys: None }, problem: None });
+        };
+        let mut keys = of_file(path, algorithm)?;
+        if let Some(previous) = previous_of(path) {
+            keys.extend(of_file(&previous, algorithm)?);
+        }
+        Ok(Found { keys: Keys { algorithm, keys: Some(keys) }, problem: None })
+    }
+
+    /// The keys of a set that are for this algorithm.
+    #[cfg(any(test, fuzzing))]
+    pub(crate) fn of_set(text: &[u8], algorithm: Algorithm) -> Result<Keys, String> {
+        Found::in_set(text, algorithm, "the set")?.complete()
+    }
+
+    /// Whether the issuer's set has not been fetched yet.
+    pub(super) fn is_pending(&self) -> bool {
+        self.keys.is_none()
+    }
+
+    /// Whether there is a key for a token with this `kid`.
+    pub(super) fn has(&self, name: Option<&str>) -> bool {
+        self.candidates(name).next().is_some()
+    }
+
+    fn candidates(&self, name: Option<&str>) -> impl Iterator<Item = &Key> {
+        self.keys
+            .iter()
+            .flatten()
+            .filter(move |key| key.name.is_none() || name.is_none() || key.name.as_deref() == name)
+    }
+
+    pub(super) fn algorithm(&self) -> Algorithm {
+        self.algorithm
+    }
+
+    /// Whether one of the keys signed this. A signature that names its key is no other key's.
+    pub(super) fn check(&self, name: Option<&str>, signed: &[u8], signature: &[u8]) -> Result<(), BadToken> {
+        if self.is_pending() {
+            return Err(BadToken::NoKeys);
+        }
+        if !self.has(name) {
+            return Err(BadToken::UnknownKey);
+        }
+        let method = method(self.algorithm);
+        let is_signed = self.candidates(name).any(|key| key.signed(&method, signed, signature));
+        if is_signed { Ok(()) } else { Err(BadToken::Signature) }
+    }
+
+    /// The signature of the first key, if it is a secret.
+    pub(super) fn sign(&self, message: &[u8]) -> Option<Vec<u8>> {
+        match (method(self.algorithm), self.keys.iter().flatten().next()) {
+            (Method::Secret(algorithm), Some(key)) => {
+                Some(hmac::sign(&hmac::Key::new(algorithm, &key.bytes), message).as_ref().to_vec())
+            }
+            (Method::Secret(_) | Method::Public(_), _) => None,
+        }
+    }
+}
+
+impl Found {
+    /// Parses a JSON Web Key Set. `source` names it in messages.
+    pub(super) fn in_set(text: &[u8], algorithm: Algorithm, source: &str) -> Result<Found, String> {
+        let set: Set = serde_json::from_slice(text.strip_prefix(BOM).unwrap_or(text))
+            .map_err(|error| format!("{source} is no set of keys: {error}"))?;
+        let (mut keys, mut problem) = (Vec::new(), None);
+        for jwk in set.keys.iter().filter_map(|jwk| Jwk::deserialize(jwk).ok()) {
+            let Some(bytes) = jwk.bytes_for(algorithm) else { continue };
+            match algorithm.is_symmetric().then(|| judge_key(&bytes)) {
+                Some(Err(why)) => {
+                    problem = Some(format!("{source} has a key {:?} that {why}", jwk.kid.unwrap_or_default()));
+                }
+                Some(Ok(())) | None => keys.push(Key { name: jwk.kid, bytes }),
+            }
+        }
+        let problem =
+            problem.or_else(|| keys.is_empty().then(|| format!("{source} holds no key for {}", algorithm.as_str())));
+        Ok(Found { keys: Keys { algorithm, keys: Some(keys) }, problem })
+    }
+
+    /// The keys, if there was no problem.
+    pub(super) fn complete(self) -> Result<Keys, String> {
+        self.problem.map_or(Ok(self.keys), Err)
+    }
+}
+
+impl Key {
+    fn signed(&self, method: &Method, message: &[u8], signature: &[u8]) -> bool {
+        match method {
+            Method::Secret(algorithm) => {
+                hmac::verify(&hmac::Key::new(*algorithm, &self.bytes), message, signature).is_ok()
+            }
+            Method::Public(algorithm) => {
+                UnparsedPublicKey::new(*algorithm, &self.bytes).verify(message, signature).is_ok()
+            }
+        }
+    }
+}
+
+impl fmt::Debug for Key {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Key").field("name", &self.name).finish_non_exhaustive()
+    }
+}
+
+fn method(algorithm: Algorithm) -> Method {
+    match algorithm {
+        Algorithm::Hs256 => Method::Secret(hmac::HMAC_SHA256),
+        Algorithm::Hs384 => Method::Secret(hmac::HMAC_SHA384),
+        Algorithm::Hs512 => Method::Secret(hmac::HMAC_SHA512),
+        Algorithm::Rs256 => Method::Public(&RSA_PKCS1_2048_8192_SHA256),
+        Algorithm::Es256 => Method::Public(&ECDSA_P256_SHA256_FIXED),
+        Algorithm::EdDsa => Method::Public(&ED25519),
+    }
+}
+
+/// The secret in a file, or its public keys.
+fn of_file(path: &Path, algorithm: Algorithm) -> Result<Vec<Key>, String> {
+    let (name, word) = (path.display(), algorithm.as_str());
+    let keys = if algorithm.is_symmetric() {
+        // A public key is known to everyone, so it must never be accepted as the secret.
+        if let Some(kind) = public_key::recognize(&read_text(path)?) {
+            return Err(format!("{name} holds {kind}, and {word} needs a secret; is auth.jwt.algorithm another one?"));
+        }
+        vec![read_key_file(path)?]
+    } else {
+        public_key::read(&read_pem(path)?, algorithm).map_err(|why| format!("{name} {why}"))?
+    };
+    Ok(keys.into_iter().map(|bytes| Key { name: None, bytes }).collect())
+}
+
+#[derive(Deserialize)]
+struct Set {
+    /// Parsed one by one, so that a key that is not understood does not invalidate the set (RFC 7517, 5).
+    keys: Vec<serde_json::Value>,
+}
+
+/// A key of a set (RFC 7517, 4; RFC 7518, 6).
+#[derive(Deserialize)]
+struct Jwk {
+    kty: String,
+    kid: Option<String>,
+    #[serde(rename = "use")]
+    usage: Option<String>,
+    alg: Option<String>,
+    crv: Option<String>,
+    k: Option<String>,
+    n: Option<String>,
+    e: Option<String>,
+    x: Option<String>,
+    y: Option<String>,
+}
+
+impl Jwk {
+    /// The key as its algorithm takes it; `None` if it is for another one or another use.
+    fn bytes_for(&self, algorithm: Algorithm) -> Option<Vec<u8>> {
+        let other = |said: &Option<String>, wanted: &str| said.as_deref().is_some_and(|said| said != wanted);
+        if other(&self.usage, "sig") || other(&self.alg, algorithm.as_str()) {
+            return None;
+        }
+        let part = |part: &Option<String>| URL_SAFE_NO_PAD.decode(part.as_deref()?.trim_end_matches('=')).ok();
+        match (algorithm, self.kty.as_str(), self.crv.as_deref()) {
+            (Algorithm::Hs256 | Algorithm::Hs384 | Algorithm::Hs512, "oct", _) => part(&self.k),
+            (Algorithm::Rs256, "RSA", _) => Some(rsa_key(&part(&self.n)?, &part(&self.e)?)),
+            (Algorithm::Es256, "EC", Some("P-256")) => Some([vec![4], part(&self.x)?, part(&self.y)?].concat()),
+            (Algorithm::EdDsa, "OKP", Some("Ed25519")) => part(&self.x),
+            _ => None,
+        }
+    }
+}
+
+/// An RSAPublicKey (RFC 8017, A.1.1).
+fn rsa_key(modulus: &[u8], exponent: &[u8]) -> Vec<u8> {
+    yasna::construct_der(|writer| {
+        writer.write_sequence(|fields| {
+            fields.next().write_bigint_bytes(modulus, true);
+            fields.next().write_bigint_bytes(exponent, true);
+        });
+    })
+}

@@ -1,0 +1,163 @@
+//! The memory of this process: how much it may use, how much it uses, and who is told.
+//!
+//! Invariants: sampled several times a second, since a flood fills gigabytes in that; what cannot be read is no limit. Only
+//! the admin thread samples; shards look at `Pressure`. What the allocator keeps for the next request is not used, however
+//! long it stays resident: otherwise a level that was reached once would never be left.
+
+use std::{fs, path::Path, time::Duration};
+
+use tokio::time::sleep;
+
+use crate::{
+    config::{Config, Size},
+    shard::context::Context,
+    util::pressure::{self, Level},
+};
+
+/// Its own thread gives the system back what has been free for ten seconds. That of glibc keeps nearly all that a burst needed.
+#[cfg(all(feature = "jemalloc", not(test)))]
+#[global_allocator]
+static ALLOCATOR: tikv_jemallocator::Jemalloc = tikv_jemallocator::Jemalloc;
+
+/// How often memory is looked at.
+const SAMPLE_EVERY: Duration = Duration::from_millis(200);
+/// Where control groups are.
+const GROUPS: &str = "/sys/fs/cgroup";
+/// Version 1 of control groups says this much or more when it means no limit.
+const UNLIMITED: u64 = 1 << 60;
+
+/// Looks after the level of memory pressure, for as long as the node lives.
+pub(crate) async fn watch(context: &Context) {
+    let usual = usual();
+    let mut before = Level::Calm;
+    loop {
+        let limit = limit(&context.settings().config, usual);
+        context.metrics.memory_limit_bytes.set(i64::try_from(limit).unwrap_or(i64::MAX));
+        sleep(SAMPLE_EVERY).await;
+        let limit = if limit == 0 { u64::MAX } else { limit };
+        let Some(resident) = resident() else { continue };
+        let short = pressure::level(before, resident, limit) > Level::Calm;
+        let used = if short { resident.saturating_sub(spare().unwrap_or(0)) } else { resident };
+        let level = pressure::level(before, used, limit);
+        if level == before {
+            continue;
+        }
+        context.pressure.set(level);
+        context.metrics.memory_pressure.set(i64::from(level as u8));
+        if level > before {
+            tracing::warn!(?level, used, resident, limit, "memory is short");
+        } else {
+            tracing::info!(?level, used, resident, limit, "memory is less short");
+        }
+        before = level;
+    }
+}
+
+/// What history that is kept in memory may take, if it may take that much: a quarter of what the process may.
+pub(crate) fn for_history(config: &Config) -> u64 {
+    match limit(config, usual()) {
+        0 => config.store.max_bytes.0,
+        limit => config.store.max_bytes.0.min(limit / 4),
+    }
+}
+
+/// What the process may use; 0 is no limit.
+fn limit(config: &Config, usual: u64) -> u64 {
+    config.limits.memory_bytes.map_or(usual, |Size(limit)| limit)
+}
+
+/// The limit where none is configured.
+fn usual() -> u64 {
+    allowed().map_or(0, |allowed| allowed / 5 * 4)
+}
+
+/// Bytes of this process that are in memory.
+pub(crate) fn resident() -> Option<u64> {
+    let pages = procfs::process::Process::myself().ok()?.statm().ok()?.resident;
+    Some(pages.saturating_mul(procfs::page_size()))
+}
+
+/// Resident bytes that the allocator keeps for the next request: what was freed lately, and gaps between what is in use.
+#[cfg(feature = "jemalloc")]
+fn spare() -> Option<u64> {
+    use tikv_jemalloc_ctl::{epoch, stats};
+    epoch::advance().ok()?;
+    let used = stats::allocated::read().ok()? + stats::metadata::read().ok()?;
+    Some(stats::resident::read().ok()?.saturating_sub(used) as u64)
+}
+
+/// Of a program's own allocator nothing is known.
+#[cfg(not(feature = "jemalloc"))]
+fn spare() -> Option<u64> {
+    None
+}
+
+/// What the control group of this process, or one above it, allows at most.
+fn allowed() -> Option<u64> {
+    let own = fs::read_to_string("/proc/self/cgroup").unwrap_or_default();
+    limit_in(Path::new(GROUPS), &own)
+}
+
+fn limit_in(root: &Path, own: &str) -> Option<u64> {
+    let number = |path: &Path| fs::read_to_string(path).ok()?.trim().parse().ok();
+    let own = own.lines().find_map(|line| line.strip_prefix("0::")).unwrap_or("/");
+    let groups = Path::new(own).ancestors().filter_map(|group| group.strip_prefix("/").ok());
+    let second = groups.filter_map(|group| number(&root.join(group).join("memory.max")));
+    let first = number(&root.join("memory/memory.limit_in_bytes"));
+    second.chain(first).min().filter(|limit| *limit < UNLIMITED)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_tightest_control_group_on_the_way_up_counts() {
+        let dir = tempfile::tempdir().unwrap();
+        let write = |path: &str, text: &str| {
+            let path = dir.path().join(path);
+            fs::create_dir_all(path.parent().unwrap()).unwrap();
+            fs::write(path, text).unwrap();
+        };
+        let limit = |own: &str| limit_in(dir.path(), own);
+        assert_eq!(limit("0::/pod/app\n"), None);
+        write("pod/app/memory.max", "max\n");
+        assert_eq!(limit("0::/pod/app\n"), None);
+        write("pod/memory.max", "1073741824\n");
+        assert_eq!(limit("0::/pod/app\n"), Some(1 << 30));
+        write("memory.max", "536870912\n");
+        assert_eq!(limit("0::/pod/app\n"), Some(1 << 29));
+        assert_eq!(limit(""), Some(1 << 29));
+    }
+
+    #[test]
+    fn the_first_version_says_no_limit_with_a_huge_one() {
+        let dir = tempfile::tempdir().unwrap();
+        fs::create_dir(dir.path().join("memory")).unwrap();
+        let limit = |text: &str| {
+            fs::write(dir.path().join("memory/memory.limit_in_bytes"), text).unwrap();
+            limit_in(dir.path(), "5:memory:/x\n")
+        };
+        assert_eq!(limit("9223372036854771712\n"), None);
+        assert_eq!(limit("268435456\n"), Some(1 << 28));
+    }
+
+    #[test]
+    fn this_process_uses_memory() {
+        assert!(resident().is_some_and(|bytes| bytes > 1 << 20));
+    }
+
+    #[test]
+    #[cfg(feature = "jemalloc")]
+    fn what_was_freed_and_cannot_be_given_back_is_spare() {
+        const PIECES: usize = 100_000;
+        const BYTES: usize = 600;
+        // Every second piece stays, so that no page is free.
+        let mut pieces: Vec<Option<Vec<u8>>> = (0..PIECES).map(|_| Some(vec![1; BYTES])).collect();
+        let before = spare().unwrap();
+        pieces.iter_mut().step_by(2).for_each(|piece| drop(piece.take()));
+        let (freed, after) = ((PIECES / 2 * BYTES) as u64, spare().unwrap());
+        // Other tests use memory meanwhile.
+        assert!(after >= before + freed / 2, "{before} bytes were spare, {after} are");
+    }
+}

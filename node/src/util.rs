@@ -1,0 +1,19 @@
+//! Small building blocks that hold no node state.
+
+pub(crate) mod certificate;
+pub(crate) mod clock;
+pub(crate) mod conn_key;
+pub(crate) mod envelope;
+pub(crate) mod file_watch;
+pub(crate) mod http_client;
+pub(crate) mod http_syntax;
+pub(crate) mod key_file;
+pub(crate) mod log_limit;
+pub(crate) mod mailbox;
+pub(crate) mod names;
+pub(crate) mod pace;
+pub(crate) mod pressure;
+pub(crate) mod proxy_protocol;
+pub(crate) mod rate;
+pub(crate) mod sid_keys;
+pub(crate) mod terminal;

@@ -1,0 +1,224 @@
+//! Requests to one other program over HTTP or HTTPS: a backend, a set of keys.
+//!
+//! Invariants:
+//! - a request ends within its time, with an answer of bounded size or an error that says why there is none;
+//! - no more than `Limits::concurrency` are under way; whoever comes then waits within his own time;
+//! - redirects are not followed: asked is whom the configuration names, and nobody else;
+//! - connections are kept and used again. They live on the runtime that asked, so one runtime asks;
+//! - a request is repeated once, on a new connection, if a pooled connection breaks before the response begins.
+
+mod connect;
+mod trust;
+
+pub(crate) use trust::tls;
+
+use std::{
+    fmt,
+    path::Path,
+    sync::Arc,
+    time::{Duration, Instant},
+};
+
+use bytes::{Bytes, BytesMut};
+use http::{Extensions, HeaderMap, HeaderValue, Method, Request, StatusCode, Uri, header};
+use http_body_util::{BodyExt, Full};
+use hyper::body::Incoming;
+use hyper_util::{
+    client::legacy,
+    rt::{TokioExecutor, TokioTimer},
+};
+use tokio::{sync::Semaphore, time::timeout};
+
+use crate::{config::Url, util::clock};
+use connect::{Connector, Opened};
+
+/// Many servers close a connection that was idle for five seconds, Node's among them: a request must not meet that moment.
+const IDLE_MAX: Duration = Duration::from_secs(4);
+/// What the head of an answer may take.
+const HEAD_BYTES_MAX: usize = 64 * 1024;
+/// Only `LARGE_BODIES_MAX` response bodies of more bytes than this are read at once.
+const LARGE_BODY_BYTES: usize = 2 * 1024 * 1024;
+const LARGE_BODIES_MAX: usize = 2;
+
+/// What a client may cost.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Limits {
+    /// How long a request may take, with everything: waiting for its turn, address, connection, answer.
+    pub(crate) timeout: Duration,
+    /// The longest body of an answer.
+    pub(crate) answer_bytes: usize,
+    /// Requests under way at once.
+    pub(crate) concurrency: usize,
+}
+
+/// An HTTP client for one URL. Clones share connections and limits.
+#[derive(Clone)]
+pub(crate) struct Client {
+    url: Uri,
+    pool: legacy::Client<Connector, Full<Bytes>>,
+    /// Opens a connection for every request.
+    unpooled: legacy::Client<Connector, Full<Bytes>>,
+    turns: Arc<Semaphore>,
+    large_bodies: Arc<Semaphore>,
+    limits: Limits,
+}
+
+/// What came back, whatever its status.
+#[derive(Debug)]
+pub(crate) struct Answer {
+    pub(crate) status: StatusCode,
+    pub(crate) body: Bytes,
+}
+
+/// Why there is no answer. Whether the other side did what was asked is unknown, but for `Unreachable`.
+#[derive(Debug, PartialEq, Eq, thiserror::Error)]
+pub(crate) enum HttpError {
+    /// No connection was made, and nothing was sent.
+    #[error("cannot be reached: {0}")]
+    Unreachable(String),
+    /// The time was up.
+    #[error("no answer within {}", humantime::format_duration(*.0))]
+    Timeout(Duration),
+    /// The body of a 2xx response exceeds the limit; the rest was not read.
+    #[error("the answer is longer than {0} bytes")]
+    TooLong(usize),
+    /// The connection broke, or what came is not HTTP.
+    #[error("no answer: {0}")]
+    Broken(String),
+}
+
+impl Client {
+    /// A client for `url`. It trusts the certificates that `ca_file` (PEM) holds, or without one the usual authorities.
+    /// Nothing is connected yet.
+    ///
+    /// # Errors
+    /// A sentence that says why nobody could be trusted. Never for plain HTTP.
+    pub(crate) fn new(url: &Url, ca_file: Option<&Path>, limits: Limits) -> Result<Client, String> {
+        let connector = Connector::new(url, ca_file)?;
+        let mut pool = legacy::Client::builder(TokioExecutor::new());
+        pool.pool_timer(TokioTimer::new()).pool_idle_timeout(IDLE_MAX).http1_max_buf_size(HEAD_BYTES_MAX);
+        Ok(Client {
+            url: url.uri().clone(),
+            pool: pool.build(connector.clone()),
+            unpooled: pool.pool_max_idle_per_host(0).build(connector),
+            large_bodies: Arc::new(Semaphore::new(LARGE_BODIES_MAX)),
+            turns: Arc::new(Semaphore::new(limits.concurrency)),
+            limits,
+        })
+    }
+
+    /// The same client, with another limit for response bodies.
+    pub(crate) fn with_answer_bytes(&self, answer_bytes: usize) -> Client {
+        Client { limits: Limits { answer_bytes, ..self.limits }, ..self.clone() }
+    }
+
+    /// The same client, with more time for a request.
+    pub(crate) fn with_extra_time(&self, extra: Duration) -> Client {
+        Client { limits: Limits { timeout: self.limits.timeout + extra, ..self.limits }, ..self.clone() }
+    }
+
+    /// Gets what the URL holds.
+    ///
+    /// # Errors
+    /// See [`HttpError`].
+    pub(crate) async fn get(&self) -> Result<Answer, HttpError> {
+        self.ask(Method::GET, HeaderMap::new(), Bytes::new()).await
+    }
+
+    /// Sends JSON to the URL.
+    ///
+    /// # Errors
+    /// See [`HttpError`].
+    pub(crate) async fn post(&self, headers: HeaderMap, json: Bytes) -> Result<Answer, HttpError> {
+        let mut headers = headers;
+        headers.insert(header::CONTENT_TYPE, HeaderValue::from_static("application/json"));
+        self.ask(Method::POST, headers, json).await
+    }
+
+    /// Cancel safe: a request that is given up closes its connection.
+    async fn ask(&self, method: Method, headers: HeaderMap, body: Bytes) -> Result<Answer, HttpError> {
+        let mut request = Request::new(Full::new(body));
+        *request.method_mut() = method;
+        *request.uri_mut() = self.url.clone();
+        *request.headers_mut() = headers;
+        let agent = HeaderValue::from_static(concat!("starling/", env!("CARGO_PKG_VERSION")));
+        request.headers_mut().insert(header::USER_AGENT, agent);
+        let answered = timeout(self.limits.timeout, async {
+            // It is never closed.
+            let _turn = self.turns.acquire().await;
+            self.exchange(request).await
+        });
+        answered.await.unwrap_or(Err(HttpError::Timeout(self.limits.timeout)))
+    }
+
+    async fn exchange(&self, request: Request<Full<Bytes>>) -> Result<Answer, HttpError> {
+        let begun = clock::now();
+        let response = match self.pool.request(request.clone()).await {
+            // A server may close an idle connection while a request is on its way.
+            Err(error) if was_pooled(&error, begun) => self.unpooled.request(request).await,
+            response => response,
+        };
+        let (head, body) = response.map_err(|error| failed(&error))?.into_parts();
+        let body = match self.read(body).await {
+            // The status names the cause better than the size of an error page does.
+            Err(HttpError::TooLong(_)) if !head.status.is_success() => Bytes::new(),
+            body => body?,
+        };
+        Ok(Answer { status: head.status, body })
+    }
+
+    async fn read(&self, mut body: Incoming) -> Result<Bytes, HttpError> {
+        let (mut bytes, mut permit) = (BytesMut::new(), None);
+        while let Some(frame) = body.frame().await {
+            let frame = frame.map_err(|error| HttpError::Broken(reasons(&error)))?;
+            let Some(data) = frame.data_ref() else { continue };
+            let length = bytes.len() + data.len();
+            if length > self.limits.answer_bytes {
+                return Err(HttpError::TooLong(self.limits.answer_bytes));
+            }
+            if length > LARGE_BODY_BYTES && permit.is_none() {
+                permit = Some(self.large_bodies.acquire().await);
+            }
+            bytes.extend_from_slice(data);
+        }
+        Ok(bytes.freeze())
+    }
+}
+
+/// Whether the connection that failed is older than the request, and did not fail because of what the server sent.
+fn was_pooled(error: &legacy::Error, begun: Instant) -> bool {
+    let mut extras = Extensions::new();
+    if let Some(connection) = error.connect_info() {
+        connection.get_extras(&mut extras);
+    }
+    let source = std::error::Error::source(error).and_then(|source| source.downcast_ref::<hyper::Error>());
+    extras.get::<Opened>().is_some_and(|opened| opened.0 < begun) && !source.is_some_and(hyper::Error::is_parse)
+}
+
+fn failed(error: &legacy::Error) -> HttpError {
+    let why = reasons(error);
+    if error.is_connect() { HttpError::Unreachable(why) } else { HttpError::Broken(why) }
+}
+
+/// What an error says, and what those behind it say: the last one is the one that helps.
+fn reasons(error: &(dyn std::error::Error + 'static)) -> String {
+    let mut all = error.to_string();
+    let mut behind = error.source();
+    while let Some(error) = behind {
+        let reason = error.to_string();
+        if !all.ends_with(&reason) {
+            all = format!("{all}: {reason}");
+        }
+        behind = error.source();
+    }
+    all
+}
+
+impl fmt::Debug for Client {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Client").field("url", &self.url).field("limits", &self.limits).finish_non_exhaustive()
+    }
+}
+
+#[cfg(test)]
+mod tests;

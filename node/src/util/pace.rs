@@ -1,0 +1,138 @@
+//! How many connections may be told to leave by now, so that they come back elsewhere at a pace (`operators.md` 1.2).
+//!
+//! Invariants: evenly over the window, and never a crowd: whoever looks late catches up by a quarter more than the pace, so
+//! that no second gets more than half as much again; what could not be closed is owed.
+
+use std::time::{Duration, Instant};
+
+/// How much faster than planned it goes after a late look.
+const CATCH_UP: f64 = 1.25;
+/// A look that is later than this counts as this late.
+const LATE: Duration = Duration::from_millis(100);
+
+/// See the module.
+#[derive(Debug)]
+pub(crate) struct Pace {
+    /// Connections a second.
+    rate: f64,
+    /// What the plan allows and was not given out.
+    owed: f64,
+    /// What may be given out at once.
+    burst: f64,
+    looked: Instant,
+}
+
+impl Pace {
+    /// Spreads `total` over `window`, from `now` on. Without a window everything is due at once.
+    pub(crate) fn new(total: usize, window: Duration, now: Instant) -> Pace {
+        let total = count(total);
+        let rate = if window.is_zero() { f64::INFINITY } else { total / window.as_secs_f64() };
+        Pace { rate, owed: 0.0, burst: 0.0, looked: now }
+    }
+
+    /// Connections a second that are planned.
+    pub(crate) fn rate(&self) -> f64 {
+        self.rate
+    }
+
+    /// How many are due. What is not used has to be given back.
+    pub(crate) fn due(&mut self, now: Instant) -> usize {
+        if self.rate.is_infinite() {
+            return usize::MAX;
+        }
+        let passed = now.saturating_duration_since(self.looked);
+        self.looked = now;
+        self.owed += self.rate * passed.as_secs_f64();
+        let quick = self.rate * CATCH_UP;
+        let burst = self.burst + quick * passed.min(LATE).as_secs_f64();
+        self.burst = burst.min(quick * LATE.as_secs_f64() + 1.0);
+        let given = self.owed.min(self.burst).max(0.0).floor();
+        self.owed -= given;
+        self.burst -= given;
+        // Small, positive and whole.
+        #[expect(clippy::cast_possible_truncation, clippy::cast_sign_loss, reason = "see above")]
+        let given = given as usize;
+        given
+    }
+
+    /// So many of those that were due could not be told to leave.
+    pub(crate) fn give_back(&mut self, unused: usize) {
+        if self.rate.is_finite() {
+            self.owed += count(unused);
+        }
+    }
+}
+
+/// As a number to reckon with: no node has more connections than fit.
+pub(crate) fn count(number: usize) -> f64 {
+    #[expect(clippy::cast_precision_loss, reason = "see above")]
+    let number = number as f64;
+    number
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::util::clock;
+
+    /// Looks after each of these pauses; how much was given out at which time.
+    fn given(pace: &mut Pace, begin: Instant, pauses: impl Iterator<Item = Duration>) -> Vec<(Duration, usize)> {
+        let mut now = begin;
+        let mut look = |pause| {
+            now += pause;
+            (now - begin, pace.due(now))
+        };
+        pauses.map(&mut look).collect()
+    }
+
+    fn most_in_a_second(given: &[(Duration, usize)]) -> usize {
+        let within = |from: Duration| {
+            let some = given.iter().filter(|(at, _)| *at >= from && *at < from + Duration::from_secs(1));
+            some.map(|(_, number)| number).sum()
+        };
+        given.iter().map(|(at, _)| within(*at)).max().unwrap_or(0)
+    }
+
+    fn sum(given: &[(Duration, usize)]) -> usize {
+        given.iter().map(|(_, number)| number).sum()
+    }
+
+    #[test]
+    fn everything_is_due_when_the_window_ends_and_no_second_has_more_than_its_share() {
+        let begin = clock::now();
+        for (total, seconds) in [(1, 60), (7, 3), (333, 60), (1_000, 10), (10_000, 1)] {
+            let mut pace = Pace::new(total, Duration::from_secs(seconds), begin);
+            let looks = (0..seconds * 20 + 2).map(|_| Duration::from_millis(50));
+            let given = given(&mut pace, begin, looks);
+            assert!(sum(&given) >= total, "{total} in {seconds} s: {}", sum(&given));
+            let most = usize::try_from((total as u64).div_ceil(seconds)).unwrap() + 1;
+            assert!(most_in_a_second(&given) <= most, "{total} in {seconds} s: {}", most_in_a_second(&given));
+        }
+    }
+
+    #[test]
+    fn who_looks_late_catches_up_without_a_crowd() {
+        let begin = clock::now();
+        let mut pace = Pace::new(1_000, Duration::from_secs(10), begin);
+        let looks = [Duration::from_secs(3)].into_iter().chain((0..240).map(|_| Duration::from_millis(50)));
+        let given = given(&mut pace, begin, looks);
+        assert!(sum(&given) >= 1_000, "{}", sum(&given));
+        assert!(most_in_a_second(&given) <= 150, "{}", most_in_a_second(&given));
+    }
+
+    #[test]
+    fn what_was_given_back_is_due_again() {
+        let begin = clock::now();
+        let mut pace = Pace::new(100, Duration::from_secs(10), begin);
+        assert_eq!(pace.due(begin + Duration::from_millis(100)), 1);
+        pace.give_back(1);
+        assert_eq!(pace.due(begin + Duration::from_millis(200)), 1);
+        assert_eq!(pace.due(begin + Duration::from_millis(300)), 1, "the one that was owed comes behind");
+    }
+
+    #[test]
+    fn without_a_window_everything_is_due() {
+        let mut pace = Pace::new(5, Duration::ZERO, clock::now());
+        assert_eq!(pace.due(clock::now()), usize::MAX);
+    }
+}
