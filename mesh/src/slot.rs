@@ -18,7 +18,6 @@ use std::{
 };
 
 use bytes::Bytes;
-use bytestring::ByteString;
 
 use crate::{
     LANES, NodeId, Table,
@@ -29,284 +28,39 @@ use crate::{
     },
 };
 
-mod book;
-mod census;
+mod api;
 mod cold_start;
-mod copying;
-mod dedupe;
-mod digest;
-mod disk;
-mod dormant;
-mod drain;
-mod early;
-mod effects;
-mod follow;
-mod follower;
-mod fork;
-mod gaps;
-mod heal;
-mod history;
-mod keeping;
-mod limits;
-mod lives;
+mod context;
+mod election;
 mod log;
-mod moves;
-mod news;
-mod notices;
-mod pace;
-mod placing;
+mod partition;
 mod presence;
-mod publish;
-mod reading;
-mod resume;
-mod roles;
-mod saved;
-mod seat;
-mod seating;
-mod shards;
-mod starts;
-mod stores;
-mod terms;
+mod pubsub;
+mod read;
+mod replication;
+mod status;
 #[cfg(test)]
 mod tests;
 mod tick;
-mod unanswered;
-mod unheard;
-mod volatile;
 
-use book::Book;
-pub use census::{COPIES, Census, Handover};
+pub use api::{Answer, Config, Effect, Output, Publish};
 pub use cold_start::StoredSlot;
-#[cfg(fuzzing)]
-pub(crate) use copying::assert_one_page;
-use copying::{Requests, Scanner};
-use disk::Disk;
-use dormant::Dormant;
-pub use drain::HandoverWatch;
-pub use effects::Effect;
-use effects::Effects;
-use follower::Follower;
-pub use history::{Found, History, Scanned, Want};
-pub use limits::{Keep, Limits, Retention};
-use moves::Moves;
-pub use news::News;
-use notices::Progress;
-use pace::Pace;
+use cold_start::{Dormant, Saved};
+use context::{Disk, Effects, Pace, Progress, Stores};
+use election::{Moves, Seat};
+use log::Book;
+pub use log::{Ask, Found, History, Keep, Limits, Resume, Retention, Scanned, Stamp, Want};
 use presence::Presence;
 #[cfg(fuzzing)]
 pub(crate) use presence::assert_one_form;
 pub use presence::{Change, Member, Roster};
-use reading::{Asker, Reading};
-pub use resume::Resume;
-use saved::Saved;
-use seat::Seat;
-use shards::Shards;
-use stores::Stores;
-
-/// Which slots these are and whose.
-#[derive(Clone, Debug)]
-pub struct Config {
-    /// This node.
-    pub node: NodeId,
-    /// Its generation.
-    pub generation: u64,
-    /// This shard.
-    pub shard: u8,
-    /// Shards of the node; slots with `slot % shards == shard` are here.
-    pub shards: u8,
-    /// Sizes and times.
-    pub limits: Limits,
-    /// Where new lineages start from; random per process.
-    pub seed: u64,
-    /// Slots that go on where a clean stop left them; empty unless the node is a cluster of its own.
-    pub resume: BTreeMap<u16, Resume>,
-    /// When this process started, Unix milliseconds: nothing in `resume` is newer, so from here its retention counts.
-    pub started_ms: u64,
-    /// The highest `n` the store holds per slot: new lineages count on from there.
-    pub heads: BTreeMap<u16, u64>,
-}
-
-/// Who waits for an answer: a shard of this node, and its own name for the question.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Ask {
-    /// The asking shard.
-    pub shard: u8,
-    /// Its token.
-    pub token: u64,
-}
-
-/// The place a message got.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Stamp {
-    /// The slot's lineage.
-    pub lineage: u64,
-    /// The offset; 0 for a volatile message.
-    pub n: u64,
-}
-
-/// A message to publish, encoded once by its origin.
-#[derive(Clone, Debug)]
-pub struct Publish {
-    /// Where to.
-    pub room: RoomKey,
-    /// `wire::message::FLAG_*`.
-    pub flags: u16,
-    /// Idempotency key; empty = none.
-    pub id: ByteString,
-    /// The publisher's user; empty = anonymous.
-    pub from: ByteString,
-    /// Rooms and sockets left out.
-    pub except: Vec<ByteString>,
-    /// The bytes members receive.
-    pub payload: Bytes,
-}
-
-/// An answer to a shard.
-#[derive(Clone, Debug)]
-pub enum Answer {
-    /// To `handle_publish`.
-    Published(Result<Stamp, Refusal>),
-    /// To `handle_join`: from this output on the shard receives the room's frames.
-    Joined(Result<History, Refusal>),
-    /// To `handle_history`.
-    History(Result<History, Refusal>),
-    /// To `handle_presence`.
-    Presence(Roster),
-}
-
-/// What the driver has to do.
-#[derive(Clone, Debug)]
-pub enum Output {
-    /// Hand the frame to the members on this shard of this node.
-    Deliver {
-        /// The shard.
-        shard: u8,
-        /// The frame.
-        frame: Arc<Frame>,
-    },
-    /// Tell the members on this shard that continuity was lost (`room:gap`).
-    Gap {
-        /// The shard.
-        shard: u8,
-        /// The room.
-        room: RoomKey,
-        /// Where it goes on.
-        stamp: Stamp,
-    },
-    /// Tell the members on this shard that show themselves who came or left.
-    Presence {
-        /// The shard.
-        shard: u8,
-        /// The room.
-        room: RoomKey,
-        /// Who.
-        change: Change,
-    },
-    /// Answer a shard.
-    Answer {
-        /// Whom.
-        ask: Ask,
-        /// What.
-        answer: Answer,
-    },
-    /// Give the bytes to the lane of the peer; `handle_send_failed` if it does not take them, and `look_at_lanes` after the last.
-    Send {
-        /// The peer.
-        to: NodeId,
-        /// `slot % LANES`.
-        lane: u8,
-        /// One application frame.
-        frame: Bytes,
-    },
-    /// Give the bytes to the lane of the peer if it has room to spare; nobody is told if not.
-    Toss {
-        /// The peer.
-        to: NodeId,
-        /// `slot % LANES`.
-        lane: u8,
-        /// One application frame.
-        frame: Bytes,
-    },
-    /// Keep the frame.
-    Append {
-        /// The stamped frame.
-        frame: Arc<Frame>,
-        /// Its encoding.
-        bytes: Bytes,
-    },
-    /// Read from the store: frames with `after < n ≤ upto`, from one end of that range; answer with `handle_read`.
-    Read {
-        /// Name of the question.
-        read: u64,
-        /// The room.
-        room: RoomKey,
-        /// Exclusive.
-        after: u64,
-        /// Inclusive.
-        upto: u64,
-        /// At most so many.
-        count: u32,
-        /// The newest of the range; else the oldest.
-        newest: bool,
-        /// Nothing but what is among the room's newest so many.
-        size: u32,
-    },
-    /// Ask the peer (`wire::request::Request`); answer with `handle_fetched`.
-    Fetch {
-        /// Name of the question.
-        read: u64,
-        /// The peer.
-        from: NodeId,
-        /// The encoded request.
-        request: Bytes,
-    },
-    /// Read all that the store holds of a slot, page by page; answer with `handle_scanned`. After [`Slots::restore`] the frames
-    /// must come in order of their offsets, and the cursor must be the offset.
-    Scan {
-        /// Name of the question.
-        scan: u64,
-        /// The slot.
-        slot: u16,
-        /// Where to go on, as the last answer said; 0 = from the beginning.
-        after: u64,
-    },
-    /// What the store holds of the slot is not to be believed any more: forget all that was appended before.
-    Forget {
-        /// The slot.
-        slot: u16,
-    },
-    /// Answer a peer's request.
-    Respond {
-        /// The driver's name for the request.
-        request: u64,
-        /// The encoded answer.
-        body: Bytes,
-    },
-}
-
-/// A join that waits for the owner.
-#[derive(Clone, Copy, Debug)]
-pub(crate) struct PendingJoin {
-    ask: Ask,
-    want: Want,
-    deadline: Instant,
-    /// The member shows itself, and is told who is there.
-    present: bool,
-    /// It knows more of the room than this node did, so the owner was asked where the room stands.
-    checked: bool,
-}
-
-impl PendingJoin {
-    fn new(ask: Ask, want: Want, deadline: Instant, present: bool) -> PendingJoin {
-        PendingJoin { ask, want, deadline, present, checked: false }
-    }
-
-    /// What comes after `n` may be on its way here, and must not be given to it: it was shown some of that, or has to come
-    /// behind it.
-    fn minds_what_comes(&self, lineage: Option<u64>, n: u64) -> bool {
-        self.want == Want::Settled || self.want.position().is_some_and(|(after, of)| of == lineage && after > n)
-    }
-}
+pub use pubsub::News;
+use pubsub::{Desk, Follower, Gaps, count_from};
+use read::{Asker, Reading};
+#[cfg(fuzzing)]
+pub(crate) use replication::assert_one_page;
+use replication::{Offer, Requests, Scanner};
+pub use status::{COPIES, Census, Handover, HandoverWatch};
 
 #[derive(Debug)]
 #[expect(clippy::large_enum_variant, reason = "every message looks one up: a way further costs more than the room")]
@@ -363,7 +117,7 @@ pub struct Slots {
     /// What the previous process saved at its graceful shutdown, until a later term outdates it.
     saved: BTreeMap<u16, Saved>,
     /// Slots with frames on this node's disk in which it is neither owner nor replica.
-    offers: BTreeMap<u16, copying::Offer>,
+    offers: BTreeMap<u16, Offer>,
     /// Slots of which this replica's disk may have what the owner lacks, and what is to be written when that is settled.
     pasts: BTreeMap<u16, Vec<Arc<Frame>>>,
     /// Slots that this node stopped to hand over, and since when nobody could show anything in them.
@@ -371,7 +125,7 @@ pub struct Slots {
     /// How long that took, since somebody asked.
     freezes: Vec<Duration>,
     /// Notices of gaps that wait for the next one.
-    gaps: gaps::Gaps,
+    gaps: Gaps,
     owners_changed: bool,
     ticks: u32,
     /// The time at the last look at the seats.
@@ -399,13 +153,13 @@ pub struct Slots {
     unreached: u64,
     outputs: Effects,
     /// News, where somebody wants to hear them.
-    desk: Option<news::Desk>,
+    desk: Option<Desk>,
 }
 
 impl Slots {
     /// No slot is open yet; each opens when it is first used.
     pub fn new(config: Config) -> Slots {
-        let next_oseq = publish::count_from(config.generation);
+        let next_oseq = count_from(config.generation);
         let lineages = config.seed;
         Slots {
             presence: Presence::new(config.node, config.limits.ghost),

@@ -9,11 +9,9 @@ use bytes::Bytes;
 
 use super::{
     Resume, Slot, Slots,
-    book::Book,
-    disk::Disk,
-    dormant::Proof,
-    saved::Saved,
-    seat::{Lead, Role, Seat},
+    context::Disk,
+    election::{Lead, Role, Seat},
+    log::Book,
 };
 use crate::{
     NodeId,
@@ -22,6 +20,13 @@ use crate::{
         triple::{Life, Term, TermId, Triple},
     },
 };
+
+mod dormant;
+mod saved;
+
+pub(crate) use dormant::Dormant;
+use dormant::Proof;
+pub(crate) use saved::Saved;
 
 /// Ticks between two advertisements of an unchanged holding.
 const ADVERTISE_TICKS: u32 = 20;
@@ -121,7 +126,7 @@ impl Slots {
     }
 
     /// Whether no live node is known to own the slot or to be able to take it over.
-    pub(super) fn is_ownerless(&self, number: u16) -> bool {
+    pub(crate) fn is_ownerless(&self, number: u16) -> bool {
         self.seats.get(&number).is_none_or(|seat| match seat.role {
             Role::Watches(_) => {
                 let Triple { owner, replica, .. } = seat.term.triple;
@@ -132,7 +137,7 @@ impl Slots {
     }
 
     /// This node enters a term, which outdates any saved state from before it.
-    pub(super) fn outdate_saved(&mut self, number: u16, entered: TermId) {
+    pub(crate) fn outdate_saved(&mut self, number: u16, entered: TermId) {
         let is_later =
             |saved: &Saved| entered.lineage != saved.stopped.term.id.lineage || entered.number > saved.stopped.highest;
         if self.saved.get(&number).is_some_and(is_later) {
@@ -147,19 +152,19 @@ impl Slots {
     }
 
     /// Marks an ownerless slot as dormant if this node has anything of it, and returns whether its holding is new.
-    pub(super) fn note_own_holding(&mut self, number: u16) -> bool {
+    pub(crate) fn note_own_holding(&mut self, number: u16) -> bool {
         let holding = self.own_holding(number).filter(|_| self.stores.is_attached());
         holding.is_some_and(|holding| self.dormant.note(number, self.config.node, holding))
     }
 
     /// Advertises to a peer what this node holds of the dormant slots that `meant` selects.
-    pub(super) fn advertise(&mut self, node: NodeId, meant: impl Fn(u16) -> bool) {
+    pub(crate) fn advertise(&mut self, node: NodeId, meant: impl Fn(u16) -> bool) {
         for slot in self.dormant.slots().filter(|slot| meant(*slot)).collect::<Vec<_>>() {
             self.send_holding(&[node], slot);
         }
     }
 
-    pub(super) fn send_holding(&mut self, nodes: &[NodeId], slot: u16) {
+    pub(crate) fn send_holding(&mut self, nodes: &[NodeId], slot: u16) {
         let Some(holding) = self.own_holding(slot) else { return };
         for node in nodes {
             self.send(*node, slot, Notice::Holding { slot, holding }.encode());
@@ -167,7 +172,7 @@ impl Slots {
     }
 
     /// Advertises the dormant slots, and opens those that are this node's to open.
-    pub(super) fn tend_dormant(&mut self, now: Instant, now_ms: u64) {
+    pub(crate) fn tend_dormant(&mut self, now: Instant, now_ms: u64) {
         self.dormant.tick();
         let peers = self.current_peers();
         for number in self.dormant.slots().collect::<Vec<_>>() {
@@ -210,7 +215,7 @@ impl Slots {
     }
 
     /// Becomes the owner of an ownerless slot, unless other nodes may still bring better evidence.
-    pub(super) fn open_ownerless(&mut self, number: u16, now: Instant, now_ms: u64) {
+    pub(crate) fn open_ownerless(&mut self, number: u16, now: Instant, now_ms: u64) {
         if !self.settled || self.is_stopping(now) {
             return;
         }
@@ -229,7 +234,7 @@ impl Slots {
     }
 
     /// Removes the saved state of a slot and returns its book.
-    pub(super) fn take_saved_book(&mut self, number: u16, now: Instant, now_ms: u64) -> Option<Book> {
+    pub(crate) fn take_saved_book(&mut self, number: u16, now: Instant, now_ms: u64) -> Option<Book> {
         let saved = self.saved.remove(&number)?;
         let intact = self.disk.complete_log(number) == Some(saved.stopped.term.id.lineage);
         saved.book(&self.config.limits, now, now_ms).filter(|_| intact)

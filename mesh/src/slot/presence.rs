@@ -20,7 +20,11 @@ use std::{
 use bytes::Bytes;
 use bytestring::ByteString;
 
-use super::{Ask, PendingJoin, Shards};
+use super::{
+    Ask,
+    log::{Shards, UNREACHABLE},
+    read::PendingJoin,
+};
 use crate::{
     NodeId,
     room::RoomKey,
@@ -30,17 +34,17 @@ use crate::{
     },
 };
 
-mod follower;
 mod ghosts;
-mod hooks;
 mod owner;
 mod parts;
+mod requests;
 mod roll;
+mod subscriber;
 
-pub use hooks::Roster;
 use parts::Parted;
 #[cfg(fuzzing)]
 pub(crate) use parts::assert_one_form;
+pub use requests::Roster;
 use roll::{Crowded, Roll, Stream};
 
 /// How long owners wait for what the other nodes say after a change of the view.
@@ -288,10 +292,8 @@ impl Presence {
         self.wake_at = None;
         for room in std::mem::take(&mut self.waiting) {
             let Some(roll) = self.rolls.get_mut(&room) else { continue };
-            let overdue = roll
-                .take_overdue(now)
-                .into_iter()
-                .map(|join| Effect::Refuse { ask: join.ask, why: super::history::UNREACHABLE });
+            let overdue =
+                roll.take_overdue(now).into_iter().map(|join| Effect::Refuse { ask: join.ask, why: UNREACHABLE });
             self.effects.extend(overdue);
             if roll.is_due(now, PATIENT) {
                 self.say_all(&room, now);

@@ -6,6 +6,8 @@
 
 use std::{collections::BTreeMap, time::Duration};
 
+use bytestring::ByteString;
+
 use super::*;
 use crate::{
     View,

@@ -5,7 +5,12 @@
 
 use std::time::{Duration, Instant};
 
-use super::{Answer, Ask, PendingJoin, Slot, Slots, follower::Follower, history::UNREACHABLE, lane_of, volatile};
+use super::{
+    Answer, Ask, Slot, Slots, lane_of,
+    log::UNREACHABLE,
+    pubsub::{Follower, expire_leases},
+    read::PendingJoin,
+};
 use crate::{room::RoomKey, wire::message::Control};
 
 /// How soon what waits in a slot is looked at again.
@@ -43,7 +48,7 @@ impl Slots {
     }
 
     /// Something waits in this slot from now on.
-    pub(super) fn attend(&mut self, number: u16, now: Instant) {
+    pub(crate) fn attend(&mut self, number: u16, now: Instant) {
         if let Some(Slot::Follower(follower)) = self.slots.get_mut(&number) {
             follower.retry_at.get_or_insert(now + RETRY);
             self.attention.insert(number);
@@ -51,7 +56,7 @@ impl Slots {
     }
 
     /// Makes sure the next sweep comes.
-    pub(super) fn sweep_soon(&mut self, now: Instant) {
+    pub(crate) fn sweep_soon(&mut self, now: Instant) {
         self.sweep_at.get_or_insert(now + RETRY);
     }
 
@@ -109,7 +114,7 @@ impl Slots {
             match slot {
                 _ if (number / shards) % SWEEP_TURNS != turn => {}
                 Slot::Owner(owner) => owner.sweep(&self.config.limits, now, now_ms),
-                Slot::Follower(follower) => volatile::expire(&mut follower.leases, now),
+                Slot::Follower(follower) => expire_leases(&mut follower.leases, now),
             }
         }
         self.tell_digests(|number| (number / shards) % SWEEP_TURNS == turn);

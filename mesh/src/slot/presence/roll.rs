@@ -10,12 +10,11 @@ use std::{
 
 use bytestring::ByteString;
 
-use super::{
-    super::{PendingJoin, Shards},
-    Change, Member,
-    parts::Incoming,
+use super::{Change, Member, parts::Incoming};
+use crate::{
+    NodeId,
+    slot::{log::Shards, read::PendingJoin},
 };
-use crate::NodeId;
 
 /// Members that are listed of one room (`interface.md` 1.1: `limit_reached` beyond).
 pub(super) const MEMBERS_MAX: usize = 10_000;

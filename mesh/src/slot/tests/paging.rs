@@ -1,7 +1,7 @@
 //! `room:history` page by page, where one answer cannot hold everything.
 
 use super::*;
-use crate::{slot::history::Reply, wire::request::Request};
+use crate::{slot::log::Reply, wire::request::Request};
 
 fn texts(range: std::ops::Range<u32>) -> Vec<String> {
     range.map(|n| n.to_string()).collect()

@@ -389,7 +389,7 @@ fn nobody_is_told_of_a_room_that_ends_before_what_a_heal_is_bringing_to_it() {
     let (me, now, now_ms) = (Life { node: NodeId(2), generation: 1 }, world.now, world.now_ms);
     let mut frame = (*world.stored(0)[0]).clone();
     (frame.lineage, frame.origin.oseq, frame.payload) = (99, 99, Bytes::from_static(b"brought"));
-    let frame = heal::brought(&frame, me, 1, false);
+    let frame = log::brought(&frame, me, 1, false);
     world.nodes[0].slots.handle_remote_publish(me.node, frame, now, now_ms);
     // Who comes from the other lineage was shown it there, and would be given it again.
     let token = world.join(0, &room, Want::Nothing);

@@ -4,7 +4,7 @@
 
 use super::judge::Place;
 use crate::{
-    slot::{Slot, Slots, book::Book, follower::Followed, seat::Role},
+    slot::{Slot, Slots, election::Role, log::Book, pubsub::Followed},
     wire::triple::{Life, Term, Triple},
 };
 

@@ -1,0 +1,107 @@
+//! What a cluster node saves of a slot at a graceful shutdown, and its bytes.
+//!
+//! ```text
+//! 0 u64 | version u8 | len u16, `Stopped` | the rest only with a book:
+//! saved at, Unix ms u64 | committed offset u64 | len u32, rooms page | (len u32, uncommitted frame)*
+//! ```
+//!
+//! The leading zero sets it apart from a [`Resume`], which begins with a lineage.
+//!
+//! Invariant: decoding is total; bytes that it cannot read prove nothing, so the slot starts a new lineage.
+
+use std::{
+    sync::Arc,
+    time::{Duration, Instant},
+};
+
+use bytes::{Buf, BufMut, Bytes, BytesMut};
+
+use crate::{
+    slot::{
+        Limits, Resume,
+        log::{Book, ID_WINDOW},
+        replication::{RoomsPage, put_frame, take_frame},
+    },
+    wire::{notice::Stopped, triple::TermId},
+};
+
+/// How every saved slot begins.
+const HEAD: [u8; 9] = [0, 0, 0, 0, 0, 0, 0, 0, 1];
+
+/// The state of one slot at a graceful shutdown.
+#[derive(Clone, Debug)]
+pub(crate) struct Saved {
+    pub(crate) stopped: Stopped,
+    /// Encoded, and empty if the node had no complete book. Only the node that opens the slot decodes it.
+    book: Bytes,
+}
+
+impl Saved {
+    /// The state of a node that holds no book of the slot.
+    pub(crate) fn without_book(stopped: Stopped) -> Saved {
+        Saved { stopped, book: Bytes::new() }
+    }
+
+    /// The state with a book. Uncommitted frames are saved up to offset `upto`: another owner may have committed them.
+    pub(crate) fn new(stopped: Stopped, book: &Book, upto: u64, now_ms: u64) -> Saved {
+        let page = RoomsPage::summary(book).encode();
+        let mut out = BytesMut::new();
+        out.put_u64(now_ms);
+        out.put_u64(book.shown);
+        out.put_u32(u32::try_from(page.len()).unwrap_or(u32::MAX));
+        out.put_slice(&page);
+        let tail = book.tail.iter().map(|tailed| &tailed.frame);
+        tail.take_while(|frame| frame.n <= upto).for_each(|frame| put_frame(&mut out, frame));
+        Saved { stopped, book: out.freeze() }
+    }
+
+    pub(crate) fn encode(&self) -> Bytes {
+        let stopped = self.stopped.encode();
+        let len = u16::try_from(stopped.len()).unwrap_or(u16::MAX).to_be_bytes();
+        [&HEAD[..], &len, &stopped, &self.book].concat().into()
+    }
+
+    pub(crate) fn decode(bytes: &Bytes) -> Option<Saved> {
+        let mut rest = bytes.strip_prefix(&HEAD)?;
+        let len = usize::from(rest.try_get_u16().ok()?);
+        let (stopped, book) = rest.split_at_checked(len)?;
+        Some(Saved { stopped: Stopped::decode(stopped).ok()?, book: bytes.slice_ref(book) })
+    }
+
+    /// The saved book, if there is a readable one.
+    pub(crate) fn book(&self, limits: &Limits, now: Instant, now_ms: u64) -> Option<Book> {
+        let Parts { saved_ms, shown, mut page, tail: mut bytes } = self.parts()?;
+        if Duration::from_millis(now_ms.saturating_sub(saved_ms)) > ID_WINDOW {
+            page.forget_ids();
+        }
+        let mut book = Book::new(self.stopped.term.id, shown, TermId::default());
+        page.merge_into(&mut book, shown, limits, now);
+        while bytes.has_remaining() {
+            let frame = Arc::unwrap_or_clone(take_frame(&mut bytes).ok()?);
+            book.take(frame, Bytes::new(), TermId::default()).then_some(())?;
+        }
+        Some(book)
+    }
+
+    /// The saved book in the form of a node without a mesh, which cannot hold uncommitted frames.
+    pub(crate) fn to_resume(&self) -> Option<Resume> {
+        let Parts { shown, page, .. } = self.parts().filter(|parts| parts.tail.is_empty())?;
+        Some(page.into_resume(self.stopped.term.id.lineage, shown))
+    }
+
+    fn parts(&self) -> Option<Parts> {
+        let mut bytes = self.book.clone();
+        let (saved_ms, shown) = (bytes.try_get_u64().ok()?, bytes.try_get_u64().ok()?);
+        let len = usize::try_from(bytes.try_get_u32().ok()?).ok().filter(|len| *len <= bytes.len())?;
+        let page = RoomsPage::decode_whole(bytes.split_to(len))?;
+        Some(Parts { saved_ms, shown, page, tail: bytes })
+    }
+}
+
+/// The fields of a saved book.
+struct Parts {
+    saved_ms: u64,
+    shown: u64,
+    page: RoomsPage,
+    tail: Bytes,
+}

@@ -1,0 +1,194 @@
+//! What this node's store holds of each slot. Every write to the store passes through here.
+//!
+//! The *log of a lineage* is what its first owner had on disk, followed by every frame committed in that lineage. A durable
+//! marker per slot names the log that the disk holds and how far it has no holes, so a restarted node fetches only the rest.
+//!
+//! Invariant: a marker that reports a hole precedes the appends behind that hole, and a marker that reports none follows the
+//! appends that closed it. A crash loses only a suffix of the writes, so the marker that survives is true.
+
+use std::{collections::BTreeMap, sync::Arc};
+
+use bytes::{Buf, BufMut, Bytes};
+
+use super::outputs::Effects;
+use crate::{
+    SLOTS,
+    slot::{Effect, Output},
+    wire::{message::Frame, triple::Known},
+};
+
+/// First byte of a marker: `version u8 | lineage u64 | complete through u64, all ones = no holes`.
+const MARKER_VERSION: u8 = 1;
+
+/// How the stored frames of a slot relate to a log.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+enum Content {
+    /// There is no marker: the slot is empty, or its frames were imported or written by version 0.1.
+    #[default]
+    Unmarked,
+    /// The store did not list its slots, and may hold anything.
+    Unlisted,
+    /// All frames belong to the log of `lineage`. Frames may be missing after `hole`.
+    Log { lineage: u64, hole: Option<u64> },
+}
+
+#[derive(Clone, Copy, Debug, Default)]
+struct Entry {
+    content: Content,
+    /// The highest offset stored; 0 = none.
+    last: u64,
+}
+
+/// The content of the store, by slot.
+#[derive(Debug)]
+pub(crate) struct Disk(Vec<Entry>);
+
+impl Disk {
+    /// A store of which only the highest offset that each slot ever had is known.
+    pub(crate) fn new(heads: &BTreeMap<u16, u64>) -> Disk {
+        let entry = |slot| {
+            heads.get(&slot).map_or_else(Entry::default, |last| Entry { content: Content::Unlisted, last: *last })
+        };
+        Disk((0..SLOTS).map(entry).collect())
+    }
+
+    /// A store that listed its slots, each with its highest offset and its marker.
+    pub(crate) fn listed<'a>(slots: impl Iterator<Item = (u16, u64, Option<&'a Bytes>)>) -> Disk {
+        let mut disk = Disk::new(&BTreeMap::new());
+        for (slot, last, marker) in slots {
+            let content = marker.and_then(|marker| decode(marker)).unwrap_or_default();
+            disk.update(slot, |entry| *entry = Entry { content, last });
+        }
+        disk
+    }
+
+    /// The highest offset stored; 0 = none.
+    pub(crate) fn last(&self, slot: u16) -> u64 {
+        self.entry(slot).last
+    }
+
+    /// Whether the store may have a frame of the slot.
+    pub(crate) fn holds(&self, slot: u16) -> bool {
+        self.last(slot) > 0
+    }
+
+    /// Whether the store is known to have a frame of the slot.
+    pub(crate) fn lists(&self, slot: u16) -> bool {
+        self.holds(slot) && self.entry(slot).content != Content::Unlisted
+    }
+
+    /// The lineage whose log the store holds without holes.
+    pub(crate) fn complete_log(&self, slot: u16) -> Option<u64> {
+        match self.entry(slot).content {
+            Content::Log { lineage, hole: None } => Some(lineage),
+            Content::Log { .. } | Content::Unmarked | Content::Unlisted => None,
+        }
+    }
+
+    pub(crate) fn is_complete(&self, slot: u16) -> bool {
+        self.complete_log(slot).is_some()
+    }
+
+    /// If all stored frames belong to the log of `lineage`: the offset up to which none is missing.
+    pub(crate) fn prefix(&self, slot: u16, lineage: u64) -> Option<u64> {
+        let Entry { content, last } = self.entry(slot);
+        match content {
+            Content::Log { lineage: stored, hole } if stored == lineage => Some(hole.unwrap_or(last)),
+            Content::Log { .. } | Content::Unmarked | Content::Unlisted => None,
+        }
+    }
+
+    /// Assigns the stored frames to the log of `lineage` if that log, which has the `known` frames of earlier lineages, contains
+    /// them all. Returns whether they belong to that log now.
+    pub(crate) fn adopt(&mut self, slot: u16, lineage: u64, known: &Known, effects: &mut Effects) -> bool {
+        let Entry { content: Content::Log { lineage: stored, hole }, last } = self.entry(slot) else { return false };
+        let contained = stored == lineage || known.iter().any(|(of, end)| *of == stored && last <= *end);
+        if contained {
+            self.mark(slot, lineage, hole, effects);
+        }
+        contained
+    }
+
+    /// Records that the store holds the log of `lineage`, and that frames may be missing after `hole`.
+    pub(crate) fn mark(&mut self, slot: u16, lineage: u64, hole: Option<u64>, effects: &mut Effects) {
+        let content = Content::Log { lineage, hole };
+        if self.entry(slot).content != content {
+            self.update(slot, |entry| entry.content = content);
+            effects.push(Effect::Mark { slot, marker: encode(lineage, hole) });
+        }
+    }
+
+    pub(crate) fn append(&mut self, frame: Arc<Frame>, bytes: Bytes, effects: &mut Effects) {
+        self.update(frame.slot, |entry| entry.last = entry.last.max(frame.n));
+        effects.push_back(Output::Append { frame, bytes });
+    }
+
+    /// Removes the frames and the marker of a slot.
+    pub(crate) fn forget(&mut self, slot: u16, effects: &mut Effects) {
+        self.update(slot, |entry| *entry = Entry::default());
+        effects.push_back(Output::Forget { slot });
+    }
+
+    /// The store lost an unknown part of its content: any frame of any slot may be missing.
+    pub(crate) fn lose(&mut self, effects: &mut Effects) {
+        for slot in 0..SLOTS {
+            if let Content::Log { lineage, .. } = self.entry(slot).content {
+                // The stored marker may be gone too, so it is written even if it was the same.
+                self.update(slot, |entry| entry.content = Content::Unmarked);
+                self.mark(slot, lineage, Some(0), effects);
+            }
+        }
+    }
+
+    fn entry(&self, slot: u16) -> Entry {
+        self.0.get(usize::from(slot)).copied().unwrap_or_default()
+    }
+
+    fn update(&mut self, slot: u16, change: impl FnOnce(&mut Entry)) {
+        if let Some(entry) = self.0.get_mut(usize::from(slot)) {
+            change(entry);
+        }
+    }
+}
+
+fn encode(lineage: u64, hole: Option<u64>) -> Bytes {
+    let mut out = vec![MARKER_VERSION];
+    out.put_u64(lineage);
+    out.put_u64(hole.unwrap_or(u64::MAX));
+    out.into()
+}
+
+fn decode(mut marker: &[u8]) -> Option<Content> {
+    (marker.try_get_u8().ok()? == MARKER_VERSION).then_some(())?;
+    let (lineage, hole) = (marker.try_get_u64().ok()?, marker.try_get_u64().ok()?);
+    Some(Content::Log { lineage, hole: Some(hole).filter(|hole| *hole != u64::MAX) })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn restarted(last: u64, marker: &Bytes) -> Disk {
+        Disk::listed([(3, last, Some(marker))].into_iter())
+    }
+
+    #[test]
+    fn a_marker_limits_the_prefix_to_its_hole_and_its_lineage() {
+        assert_eq!(encode(7, Some(2))[..], [1, 0, 0, 0, 0, 0, 0, 0, 7, 0, 0, 0, 0, 0, 0, 0, 2]);
+        let (complete, holed) = (restarted(90, &encode(7, None)), restarted(90, &encode(7, Some(40))));
+        assert_eq!((complete.prefix(3, 7), complete.prefix(3, 8)), (Some(90), None));
+        assert_eq!((holed.prefix(3, 7), holed.is_complete(3)), (Some(40), false));
+        assert_eq!(restarted(90, &Bytes::from_static(&[2; 17])).prefix(3, 0x0202_0202_0202_0202), None);
+    }
+
+    #[test]
+    fn a_later_lineage_adopts_only_a_disk_that_its_log_contains() {
+        let (mut effects, mut known) = (Effects::default(), Known::default());
+        known[0] = (7, 89);
+        let mut disk = restarted(90, &encode(7, None));
+        assert!(!disk.adopt(3, 8, &known, &mut effects) && effects.is_empty());
+        known[0] = (7, 90);
+        assert!(disk.adopt(3, 8, &known, &mut effects));
+        assert_eq!((disk.prefix(3, 8), effects.len()), (Some(90), 1));
+    }
+}

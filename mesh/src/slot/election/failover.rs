@@ -1,0 +1,221 @@
+//! Failure detection and failover: what a node does for each slot ten times a second.
+//!
+//! Invariant: a lineage ends only where two votes cannot be had any more. Planned changes of owner and replica are in `moves`.
+
+use std::time::{Duration, Instant};
+
+use super::{
+    moves::REPLICA_SILENT,
+    term_state::{Hole, Role, Source},
+};
+use crate::{
+    slot::{Slot, Slots},
+    wire::triple::{Life, Triple},
+};
+
+/// How often the seats are looked at.
+const TICK: Duration = Duration::from_millis(100);
+/// An owner silent for so long is followed by its replica (`semantics.md` 3).
+const OWNER_SILENT: Duration = Duration::from_secs(1);
+/// How long votes are waited for before a node goes on without.
+const VOTE_PATIENCE: Duration = Duration::from_secs(5);
+/// An owner silent for so long is followed by a replica that nobody can help to a whole copy: before those are refused who wait for
+/// the slot (`Limits::patience`).
+const OWNER_LOST: Duration = Duration::from_secs(4);
+/// In every so many looks it is made sure that presence has the right owners: what is known of nodes may change by itself.
+const PRESENCE_TICKS: u32 = 5;
+/// In every so many looks a replica says where it stands, though nothing happened: an owner that is none any more answers.
+const ACK_TICKS: u32 = 50;
+
+impl Slots {
+    /// When the seats want to be looked at.
+    pub(crate) fn tick_timeout(&self) -> Option<Instant> {
+        self.table.is_some().then(|| self.ticked.map(|at| at + TICK)).flatten()
+    }
+
+    /// Looks at all seats.
+    pub(crate) fn tick(&mut self, now: Instant, now_ms: u64) {
+        (self.now, self.now_ms) = (Some(now), now_ms);
+        if self.table.is_none() || self.ticked.is_some_and(|at| at + TICK > now) {
+            return;
+        }
+        self.note_tick(now);
+        self.tell_gaps();
+        self.look_settled(now);
+        self.send_notices();
+        self.moves.recount(&self.seats);
+        let numbers: Vec<u16> = self.seats.keys().copied().collect();
+        for number in numbers {
+            self.tend(number, now, now_ms);
+        }
+        self.tend_dormant(now, now_ms);
+        let unled: Vec<u16> =
+            self.slots.iter().filter(|(_, slot)| matches!(slot, Slot::Follower(_))).map(|(n, _)| *n).collect();
+        for number in unled {
+            self.open_or_follow(number);
+        }
+        self.ask_for_copies();
+        self.give_up_askers(now);
+        self.ask_unheard(now, now_ms);
+        self.ticks = self.ticks.wrapping_add(1);
+        let look = std::mem::take(&mut self.owners_changed) || self.ticks.is_multiple_of(PRESENCE_TICKS);
+        if look && self.presence_is_misled() {
+            self.reassign_presence(now, now_ms);
+        }
+    }
+
+    fn tend(&mut self, number: u16, now: Instant, now_ms: u64) {
+        let Some(seat) = self.seats.get(&number) else { return };
+        match &seat.role {
+            _ if self.is_stopping(now) => self.give_up_publishes(number, now),
+            Role::Leads(_) => {
+                self.give_up_publishes(number, now);
+                self.tend_led(number, now, now_ms);
+            }
+            Role::Copies(_) => self.tend_copied(number, now, now_ms),
+            Role::Watches(Some(_)) => {
+                if self.is_ownerless(number) {
+                    // Nobody else has these frames.
+                    self.begin_lineage(number, now, now_ms);
+                }
+            }
+            Role::Watches(None) => {
+                let owner = seat.term.triple.owner;
+                let gone = self.is_gone(owner);
+                if let Some(other) = self.foreign.get(&number).copied().filter(|_| gone) {
+                    // Whoever was to bring its frames there will not.
+                    return self.hear(number, other.triple.owner, other, now, now_ms);
+                }
+                if gone && self.is_ownerless(number) && self.note_own_holding(number) {
+                    self.send_holding(&self.current_peers(), number);
+                }
+                self.tend_offer(number, owner, now, now_ms);
+            }
+        }
+    }
+
+    fn tend_led(&mut self, number: u16, now: Instant, now_ms: u64) {
+        let Some(seat) = self.seats.get_mut(&number) else { return };
+        let (term, voted) = (seat.term, seat.voted);
+        if seat.lead().is_some_and(|lead| lead.merge.is_some()) {
+            return self.merge_again(number, now, now_ms);
+        }
+        let Some(lead) = seat.lead_mut() else { return };
+        // While the lane is full, the frames may still be in it.
+        let has_room = term.triple.replica.is_some_and(|replica| self.pace.has_room(replica.node, number));
+        let resends = has_room && lead.is_resend_due();
+        let unmet = (term.triple.replica.is_some() && lead.acked.is_none())
+            || (term.triple.witness.is_some() && !lead.witness_met);
+        let nobody_keeps = term.triple.replica.is_some() && lead.acked.is_none();
+        lead.unmet_since = nobody_keeps.then(|| lead.unmet_since.unwrap_or(now));
+        let unmet_since = lead.unmet_since;
+        let other = self.foreign.get(&number).map(|foreign| foreign.triple.owner);
+        // Two that began the slot at once, each with the other as its replica, know it sooner.
+        let is_apart = term.triple.replica.is_some_and(|replica| lead.is_apart(replica, now));
+        let patience = if other == term.triple.replica || is_apart { REPLICA_SILENT } else { VOTE_PATIENCE };
+        if (other.is_some() || is_apart) && unmet_since.is_some_and(|since| since + patience <= now) {
+            // Its members are in the other lineage by now.
+            return self.begin_lineage(number, now, now_ms);
+        }
+        if unmet {
+            self.say_began(number);
+        }
+        if resends {
+            self.send_tail(number);
+        }
+        if term.triple.replica.is_none() {
+            self.accept_store_loss(number);
+        }
+        if let Some((_, since)) = voted {
+            let nobody = term.triple.members().all(|life| life == self.me() || self.is_gone(life));
+            if nobody || since + VOTE_PATIENCE <= now {
+                return self.begin_lineage(number, now, now_ms);
+            }
+            return self.say_ask(number);
+        }
+        self.heal(number);
+        // Nobody is there who could vote.
+        let silent = |life: Life| life == self.me() || self.is_silent(life, VOTE_PATIENCE, now);
+        if term.triple.quorum() > 1 && term.triple.members().all(silent) {
+            return self.begin_lineage(number, now, now_ms);
+        }
+        self.change_seats(number, now, now_ms);
+    }
+
+    fn tend_copied(&mut self, number: u16, now: Instant, now_ms: u64) {
+        let Some(seat) = self.seats.get_mut(&number) else { return };
+        let Role::Copies(copy) = &mut seat.role else { return };
+        let (term, voted, whole) = (seat.term, seat.voted, copy.whole);
+        let from_witness = copy.source == Source::Witness && copy.hole != Hole::Closed;
+        if std::mem::take(&mut copy.ack_lost) || self.ticks.wrapping_add(u32::from(number)).is_multiple_of(ACK_TICKS) {
+            self.due_acks.insert(number);
+        }
+        if !copy.is_in_sync() {
+            self.continue_copy(number);
+        }
+        let Triple { owner, witness, .. } = term.triple;
+        if !self.is_silent(owner, OWNER_SILENT, now) {
+            // Frames that only this disk has are sent to the owner first, so such a backfill cannot stay with the witness.
+            let witness_serves = from_witness
+                && !self.pasts.contains_key(&number)
+                && witness.is_some_and(|witness| !self.is_silent(witness, OWNER_SILENT, now));
+            if !witness_serves {
+                self.turn_to(number, Source::Owner);
+            }
+            self.bound_held(number);
+            self.merge_again(number, now, now_ms);
+            if voted.is_some() {
+                self.say_ask(number);
+            }
+            return;
+        }
+        let helped = whole || self.seek_help(number, now, now_ms);
+        let helpless = !helped || witness.is_none_or(|witness| self.is_gone(witness));
+        let over = self.is_silent(owner, OWNER_LOST, now);
+        let unheard = voted.is_some_and(|(_, since)| since + VOTE_PATIENCE <= now);
+        if (helpless && over) || unheard {
+            return self.begin_lineage(number, now, now_ms);
+        }
+        if voted.is_some() {
+            return self.say_ask(number);
+        }
+        if whole {
+            let others = self.candidates(number, now);
+            let others = || others.iter().copied().filter(|life| *life != owner);
+            // Whoever votes is there to keep what comes.
+            let replica = witness.filter(|witness| !self.is_gone(*witness)).or_else(|| others().next());
+            let spare = others().find(|life| Some(*life) != replica);
+            self.ask(number, Triple { owner: self.me(), replica, witness: spare }, now, now_ms);
+        }
+    }
+
+    /// The owner is silent and this copy is not whole: the witness may have what it lacks, if it was the replica before. Says
+    /// whether that is still open.
+    fn seek_help(&mut self, number: u16, now: Instant, now_ms: u64) -> bool {
+        let Some(seat) = self.seats.get(&number) else { return false };
+        let Role::Copies(copy) = &seat.role else { return false };
+        let (Triple { owner, witness, .. }, met, source) = (seat.term.triple, copy.met, copy.source);
+        let lacks = copy.hole != Hole::Closed;
+        let Some(witness) = witness.filter(|witness| !self.is_silent(*witness, VOTE_PATIENCE, now)) else {
+            return false;
+        };
+        if !met {
+            // Nothing was shown in this term, and nothing will be: the witness may go on with what it has.
+            let others = self.candidates(number, now);
+            let spare = others.into_iter().find(|life| *life != owner && *life != witness);
+            self.ask(number, Triple { owner: witness, replica: Some(self.me()), witness: spare }, now, now_ms);
+        } else if lacks && source == Source::Owner {
+            self.turn_to(number, Source::Witness);
+        }
+        !met || (lacks && source != Source::Nobody)
+    }
+
+    /// A slot that a client needs and this node does not own: opens it if that is this node's task, else follows its owner.
+    pub(crate) fn open_or_follow(&mut self, number: u16) {
+        let Some(now) = self.now else { return };
+        if self.is_ownerless(number) && self.owner_of(number) == Some(self.config.node) {
+            self.open_ownerless(number, now, self.now_ms);
+        }
+        self.reassign(number, now);
+    }
+}

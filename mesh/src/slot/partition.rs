@@ -1,0 +1,186 @@
+//! A lineage that begins without two votes: its owner goes on from whatever it holds, and nothing is proved.
+//!
+//! It may hold a copy that is whole up to its end. Else it has a disk with a past, which nobody may bring it a second time, and
+//! frames in memory: of a copy that was being made, or those that members here were shown. Perhaps nobody else has them any
+//! more, and whoever publishes them again has to be answered. So the disk is looked through for what was published, and what
+//! memory has beyond that is brought into the new lineage as at a heal, as history and nothing new.
+//!
+//! Invariants: nothing is stamped for anybody, and nobody is asked to bring anything, before that is done; a disk that cannot be
+//! read has nothing; no two frames on one disk have one number.
+
+use std::{sync::Arc, time::Instant};
+
+use super::{
+    Scanned, Slot, Slots,
+    context::HEARD,
+    election::{Copy, Hole, Lead, Role, Seat},
+    log::{Book, MERGED, Rules, Starts, Verdict, Waiter, brought},
+    replication::Scanner,
+};
+use crate::{
+    NodeId,
+    wire::{
+        message::Frame,
+        triple::{Term, TermId, Triple},
+    },
+};
+
+mod merge;
+
+pub(crate) use merge::Merge;
+
+impl Slots {
+    /// Goes on without two votes.
+    pub(crate) fn begin_lineage(&mut self, number: u16, now: Instant, now_ms: u64) {
+        self.offers.remove(&number);
+        let before = self.seats.remove(&number);
+        if let Some(seat) = &before {
+            self.note_left(number, seat.term.id);
+        }
+        let foreign = self.foreign.get(&number).map(|term| term.id.number);
+        let saved = self.dormant.last_term(number).map(|term| term.id.number);
+        let above = before.as_ref().map(|seat| seat.term.id.number).max(foreign).max(saved).unwrap_or(0);
+        let id = TermId { number: above + 1, lineage: self.mint_lineage() };
+        // Where others are in another lineage, this one has to give way or be joined, and asks nobody for copies meanwhile.
+        let alone = Triple { owner: self.me(), replica: None, witness: None };
+        let apart = before.as_ref().and_then(|seat| seat.lead()?.apart);
+        let is_one_of_two = foreign.is_some() || apart.is_some();
+        let term = Term::first(id, if is_one_of_two { alone } else { self.seats_for(number, now) });
+        let still = before.as_ref().and_then(|seat| seat.lead()?.unasked);
+        let unasked = still.unwrap_or_else(|| before.as_ref().map_or(term.triple, |seat| seat.term.triple));
+        let unasked = Some(unasked).filter(|_| self.config.limits.needs_quorum);
+        let (lead, book) = match before.map(|seat| seat.role) {
+            Some(Role::Leads(Lead { held, early, finds, recalls, apart, .. })) => {
+                (Lead { held, early, finds, recalls, apart, ..Lead::default() }, None)
+            }
+            Some(Role::Copies(copy)) => {
+                let (whole, finds) = self.take_apart(number, copy);
+                (Lead { finds, ..Lead::default() }, whole)
+            }
+            Some(Role::Watches(kept)) => (Lead::default(), kept),
+            None => (Lead::default(), None),
+        };
+        let book = book.or(self.take_saved_book(number, now, now_ms));
+        self.dormant.remove(number);
+        self.requests.cancel(number);
+        let mut reads = lead.recalls;
+        self.seats.insert(number, Seat::new(term, Role::Leads(Lead { recalls: true, unasked, ..lead })));
+        let heard = |node: NodeId| self.heard.get(&node).is_some_and(|at| *at + HEARD > now);
+        match self.slots.get_mut(&number) {
+            Some(Slot::Owner(owned)) => {
+                // Who is cut off is shown nothing of this lineage, though its link may not have ended yet: what begins here is
+                // news to it. If it is not cut off after all, it asks again.
+                owned.drop_nodes(|node| !heard(node));
+                self.due_leases.insert(number);
+                owned.restamp(id, now);
+                let mut rooms: Vec<_> = owned.rooms.keys().cloned().collect();
+                rooms.sort_unstable();
+                rooms.iter().for_each(|room| self.gap(room));
+            }
+            Some(Slot::Follower(_)) | None => {
+                if book.is_none() {
+                    self.find_shown(number);
+                }
+                reads = self.disk.holds(number);
+                let book = book.unwrap_or_else(|| self.blank(number, id));
+                self.take_over(number, book, Some(id), now, now_ms);
+                if reads {
+                    self.scan(number, 0, Scanner::Recall(number));
+                }
+            }
+        }
+        self.disk.mark(number, id.lineage, None, &mut self.outputs);
+        self.begin(number, now_ms);
+        if !reads {
+            self.end_recall(number, now, now_ms);
+        }
+    }
+
+    /// A book of nothing that goes on behind all that the store ever held.
+    pub(crate) fn blank(&self, number: u16, id: TermId) -> Book {
+        let last = self.disk.last(number);
+        let head = self.config.heads.get(&number).copied().unwrap_or(0).max(last);
+        let mut book = Book::new(id, head, TermId::default());
+        if let Some(lineage) = self.disk.complete_log(number).filter(|_| last > 0) {
+            book.starts = Starts::stored(lineage, last, head);
+        }
+        book
+    }
+
+    /// Offsets up to `n` were used in the slot: a new lineage here counts on from there.
+    pub(crate) fn note_head(&mut self, number: u16, n: u64) {
+        let head = self.config.heads.entry(number).or_default();
+        *head = n.max(*head);
+    }
+
+    /// Removes the slot from the store.
+    pub(crate) fn forget(&mut self, number: u16) {
+        self.note_head(number, self.disk.last(number));
+        self.disk.forget(number, &mut self.outputs);
+    }
+
+    /// A copy that has all up to its end goes on as it is; of another one there are frames.
+    fn take_apart(&mut self, number: u16, copy: Copy) -> (Option<Book>, Vec<Arc<Frame>>) {
+        let mut held = self.pasts.remove(&number).unwrap_or_default();
+        let Some(book) = copy.book else { return (None, held) };
+        self.note_head(number, book.n);
+        if copy.hole == Hole::Closed {
+            return (Some(book), held);
+        }
+        held.extend(book.into_frames());
+        held.sort_unstable_by_key(|frame| frame.n);
+        held.dedup_by_key(|frame| frame.n);
+        (None, held)
+    }
+
+    /// What members here were shown by an owner that is gone.
+    fn find_shown(&mut self, number: u16) {
+        let Some(Slot::Follower(follower)) = self.slots.get(&number) else { return };
+        let rooms = follower.rooms.values();
+        let mut shown: Vec<Arc<Frame>> = rooms.flat_map(|room| room.log.range(0, u64::MAX).cloned()).collect();
+        shown.sort_unstable_by_key(|frame| frame.n);
+        if let Some(lead) = self.seats.get_mut(&number).and_then(Seat::lead_mut)
+            && lead.finds.is_empty()
+        {
+            lead.finds = shown;
+        }
+    }
+
+    /// A part of what the disk has.
+    pub(crate) fn handle_recalled(&mut self, number: u16, scanned: Option<Scanned>, now: Instant, now_ms: u64) {
+        if self.seats.get(&number).is_none_or(|seat| seat.lead().is_none()) {
+            return;
+        }
+        let Some(Slot::Owner(book)) = self.slots.get_mut(&number) else { return };
+        let Scanned { frames, next } = scanned.unwrap_or_default();
+        for frame in frames {
+            book.recall(&frame, now, now_ms);
+        }
+        if next == 0 {
+            self.end_recall(number, now, now_ms);
+        } else {
+            self.scan(number, next, Scanner::Recall(number));
+        }
+    }
+
+    /// It is known what is on disk: what memory has beyond that is brought, and then the slot is open.
+    fn end_recall(&mut self, number: u16, now: Instant, now_ms: u64) {
+        let (me, base) = (self.me(), self.merge_base(number));
+        let Some(lead) = self.seats.get_mut(&number).and_then(Seat::lead_mut) else { return };
+        lead.recalls = false;
+        let finds = std::mem::take(&mut lead.finds);
+        let (limits, alone) = (self.config.limits.clone(), self.is_alone(number));
+        let rules = Rules { limits: &limits, storage: Ok(()), alone, remember: true, now, now_ms };
+        for (oseq, frame) in (base + 1..).zip(finds) {
+            let Some(Slot::Owner(book)) = self.slots.get_mut(&number) else { return };
+            let verdict = book.publish(brought(&frame, me, oseq, true), false, &rules);
+            if let Verdict::Refuse(why) = verdict {
+                tracing::warn!(slot = number, ?why, "history that only memory had is lost");
+                break;
+            }
+            self.perform(number, verdict, Waiter::There { node: me.node, shard: MERGED, oseq }, now_ms);
+        }
+        self.publish_held(number, now, now_ms);
+        self.release_tail(number, now_ms);
+    }
+}

@@ -1,0 +1,8 @@
+//! Replication of a slot from its owner to its replica.
+
+mod backfill;
+mod replica;
+
+#[cfg(fuzzing)]
+pub(crate) use backfill::assert_one_page;
+pub(crate) use backfill::{Offer, Requests, RoomsPage, Scanner, put_frame, take_frame};

@@ -1,0 +1,121 @@
+//! Frames on the disk of a node that is neither owner nor replica of their slot.
+//!
+//! If they may include the last copy of a message, the node sends the owner what it lacks, as a new replica does (`past`), and then
+//! forgets the slot. If they are a prefix of the owner's log, the node keeps them while it may become the replica again, and
+//! otherwise forgets them once the slot has two copies elsewhere.
+//!
+//! Invariant: an offer is to one owner, and starts again with another.
+
+use std::{
+    collections::HashSet,
+    time::{Duration, Instant},
+};
+
+use bytes::Bytes;
+
+use super::page::Page;
+use crate::{
+    slot::{Slots, context::HEARD, election::Hole, partition::Merge},
+    wire::{
+        request::{Part, Seats},
+        triple::{Known, Life},
+    },
+};
+
+/// How long a disk waits after its node went out of a slot.
+const DELAY: Duration = Duration::from_secs(2);
+
+/// The state of one offer.
+#[derive(Debug)]
+pub(crate) struct Offer {
+    begins_at: Instant,
+    /// How far it is; `Closed` = it was not begun.
+    pub(super) hole: Hole,
+    known: Known,
+    places: HashSet<(u64, u64)>,
+    pub(crate) brings: Option<Merge>,
+}
+
+impl Slots {
+    /// Advances the offer of a slot that another node owns, if the disk has frames of it.
+    pub(crate) fn tend_offer(&mut self, number: u16, owner: Life, now: Instant, now_ms: u64) {
+        if !self.disk.holds(number) {
+            return;
+        }
+        let is_prefix =
+            self.seats.get(&number).is_some_and(|seat| self.disk.prefix(number, seat.term.id.lineage).is_some());
+        if owner == self.me() || self.is_silent(owner, HEARD, now) || (is_prefix && self.may_need(number)) {
+            self.offers.remove(&number);
+            return;
+        }
+        let offer = self.offers.entry(number).or_insert_with(|| Offer {
+            begins_at: now + DELAY,
+            hole: Hole::Closed,
+            known: Known::default(),
+            places: HashSet::new(),
+            brings: None,
+        });
+        if offer.hole == Hole::Closed && offer.begins_at <= now {
+            offer.hole = if is_prefix { Hole::Replicated } else { Hole::Starts };
+        }
+        if offer.hole.asks() {
+            self.requests.want(number);
+        }
+        self.merge_again(number, now, now_ms);
+    }
+
+    /// Whether the ring assigns this node a copy of the slot, or will again after its restart.
+    fn may_need(&self, number: u16) -> bool {
+        let me = self.config.node;
+        self.is_draining() || self.table.as_ref().is_some_and(|table| table.triple(number)[..2].contains(&Some(me)))
+    }
+
+    /// The owner's reply to whether its replica is in sync.
+    pub(super) fn handle_replicated(&mut self, number: u16, body: Option<&Bytes>) {
+        let term = self.seats.get(&number).map(|seat| seat.term);
+        let replicated = Seats { term, part: Part::Owner { copied: true } };
+        // Otherwise the next tick starts a new offer.
+        if self.offers.remove(&number).is_some()
+            && body.is_some_and(|body| Seats::decode(body) == Ok(replicated))
+            && !self.may_need(number)
+        {
+            self.forget(number);
+        }
+    }
+
+    /// The owner's answer.
+    pub(super) fn handle_offered(&mut self, number: u16, asked: &Hole, page: Option<Page>, now: Instant, now_ms: u64) {
+        let lineage = self.seats.get(&number).map(|seat| seat.term.id.lineage);
+        let Some(offer) = self.offers.get_mut(&number).filter(|offer| offer.hole == *asked) else { return };
+        match page {
+            Some(Page::Rooms(page)) => {
+                let starts = page.into_starts();
+                offer.known = starts.known(u64::MAX);
+                if let Some(lineage) =
+                    lineage.filter(|lineage| starts.of(u64::MAX).is_some_and(|term| term.lineage == *lineage))
+                    && self.disk.adopt(number, lineage, &offer.known, &mut self.outputs)
+                {
+                    self.offers.remove(&number);
+                    return;
+                }
+                offer.hole = if starts.know_all(u64::MAX) { Hole::Brought } else { Hole::Compared(0) };
+            }
+            Some(Page::Disk(scanned)) => {
+                offer.places.extend(scanned.frames.iter().map(|frame| (frame.lineage, frame.n)));
+                offer.hole = if scanned.next == 0 { Hole::Brought } else { Hole::Compared(scanned.next) };
+            }
+            // It is asked again.
+            None => return,
+        }
+        if offer.hole != Hole::Brought {
+            return self.requests.want(number);
+        }
+        let (known, places) = (offer.known, std::mem::take(&mut offer.places));
+        let base = self.merge_base(number);
+        let Some(into) = self.seats.get(&number).map(|seat| seat.term) else { return };
+        if let Some(offer) = self.offers.get_mut(&number) {
+            offer.brings = Some(Merge::new(into, known, places, base));
+        }
+        self.merge(number, now, now_ms);
+    }
+}

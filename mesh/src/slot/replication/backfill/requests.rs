@@ -1,0 +1,53 @@
+//! The backfill requests of one shard: slots that wait for their turn, and requests in flight.
+//!
+//! Invariant: a slot has at most one request in flight.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use crate::slot::election::Hole;
+
+/// A request in flight.
+#[derive(Debug)]
+pub(super) struct Running {
+    pub(super) slot: u16,
+    /// The page it is for.
+    pub(super) hole: Hole,
+    /// The source pages by offset. The cursor of version 0.1 is opaque.
+    pub(super) by_offset: bool,
+}
+
+/// The waiting slots and the running requests.
+#[derive(Debug, Default)]
+pub(crate) struct Requests {
+    waiting: BTreeSet<u16>,
+    /// By the id of their `Output::Fetch`.
+    running: BTreeMap<u64, Running>,
+}
+
+impl Requests {
+    /// The slot needs another page.
+    pub(super) fn want(&mut self, slot: u16) {
+        if self.running.values().all(|running| running.slot != slot) {
+            self.waiting.insert(slot);
+        }
+    }
+
+    /// The next slot to send a request for, if fewer than `window` are in flight. Low slots finish first.
+    pub(super) fn next(&mut self, window: usize) -> Option<u16> {
+        if self.running.len() < window { self.waiting.pop_first() } else { None }
+    }
+
+    pub(super) fn start(&mut self, id: u64, request: Running) {
+        self.running.insert(id, request);
+    }
+
+    /// Takes the request that a reply is for; `None` if it was cancelled or is no backfill request.
+    pub(super) fn finish(&mut self, id: u64) -> Option<Running> {
+        self.running.remove(&id)
+    }
+
+    /// Ignores the reply to the slot's request.
+    pub(crate) fn cancel(&mut self, slot: u16) {
+        self.running.retain(|_, running| running.slot != slot);
+    }
+}

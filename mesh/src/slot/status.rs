@@ -1,0 +1,151 @@
+//! Counts this node's slots by role: the figures by which operators judge whether a node may be lost.
+//!
+//! Invariant: every slot that is open or has frames on this node's disk is counted; any other slot has nothing to lose.
+
+use super::{
+    Slot, Slots,
+    election::{Role, Seat},
+};
+use crate::wire::triple::{Life, Triple};
+
+mod drain;
+mod replica_set;
+
+pub use drain::HandoverWatch;
+
+/// How many nodes hold every frame before anybody sees it, where the cluster has as many.
+pub const COPIES: u8 = 2;
+
+/// Slots of one shard by this node's role in them; add up the shards.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Census {
+    /// Slots this node orders.
+    pub owned: u32,
+    /// Slots whose history the loss of one node could damage: owned ones without two durable copies, copies whose owner is gone,
+    /// and frames on this disk that no owner has.
+    pub single_copy: u32,
+    /// Slots of which it holds a second copy that could take over.
+    pub replica_in_sync: u32,
+    /// And those whose copy is still being made.
+    pub replica_syncing: u32,
+    /// Slots in which it only votes.
+    pub witness: u32,
+}
+
+/// What a draining node still has to hand over, for one shard.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Handover {
+    /// Slots in which the cluster still relies on this node's copy.
+    pub held: u32,
+    /// Of these, the slots with history of which no node that stays is known to have a complete copy.
+    pub at_risk: u32,
+    /// Rises whenever history is copied, here or on another node.
+    pub progress: u64,
+}
+
+impl std::ops::Add for Handover {
+    type Output = Handover;
+
+    fn add(self, other: Handover) -> Handover {
+        let (held, at_risk) = (self.held + other.held, self.at_risk + other.at_risk);
+        Handover { held, at_risk, progress: self.progress + other.progress }
+    }
+}
+
+impl Slots {
+    /// Counts the slots of this shard. It visits each, so it is too slow for every turn.
+    pub fn census(&self) -> Census {
+        let mut census = Census { single_copy: self.count_unreplicated(), ..Census::default() };
+        for (number, slot) in &self.slots {
+            if matches!(slot, Slot::Owner(_)) {
+                census.owned += 1;
+                census.single_copy += u32::from(!self.has_two_copies(*number));
+            }
+        }
+        for seat in self.seats.values() {
+            match &seat.role {
+                Role::Copies(copy) => {
+                    census.replica_in_sync += u32::from(copy.is_in_sync());
+                    census.replica_syncing += u32::from(!copy.is_in_sync());
+                    census.single_copy += u32::from(self.is_gone(seat.term.triple.owner));
+                }
+                Role::Watches(_) => census.witness += u32::from(seat.term.triple.witness == Some(self.me())),
+                Role::Leads(_) => {}
+            }
+        }
+        census
+    }
+
+    /// What the cluster still needs from this shard. As slow as a census.
+    pub fn handover(&self) -> Handover {
+        let unreplicated = self.count_unreplicated();
+        let mut handover = Handover { held: unreplicated, at_risk: unreplicated, progress: self.progress.steps() };
+        for (number, seat) in &self.seats {
+            let Triple { owner, replica, .. } = seat.term.triple;
+            // A copy on another draining node may disappear together with this one.
+            let is_leaving = |life: Life| self.leaving.contains_key(&life.node);
+            let is_only_copy = match seat.role {
+                Role::Leads(_) => !self.has_replica_in_sync(*number) || replica.is_some_and(is_leaving),
+                // A former replica keeps its copy until the new one is in sync.
+                Role::Copies(_) | Role::Watches(Some(_)) => {
+                    self.is_gone(owner) || is_leaving(owner) || self.pasts.contains_key(number)
+                }
+                Role::Watches(None) => continue,
+            };
+            handover.held += 1;
+            handover.at_risk += u32::from(is_only_copy && self.disk.holds(*number));
+        }
+        handover
+    }
+
+    /// Whether this node owns the slot, and a live replica with a working store has all of it.
+    pub(crate) fn has_replica_in_sync(&self, number: u16) -> bool {
+        let Some(seat) = self.seats.get(&number).filter(|seat| seat.lead().is_some_and(|lead| lead.copied)) else {
+            return false;
+        };
+        seat.term
+            .triple
+            .replica
+            .is_some_and(|replica| !self.is_gone(replica) && !self.stores.peer_has_failed(replica.node))
+    }
+
+    /// Whether this node owns the slot, and both its own store and its replica have all of it.
+    pub(crate) fn has_two_copies(&self, number: u16) -> bool {
+        self.has_replica_in_sync(number) && self.disk.is_complete(number) && !self.stores.has_failed()
+    }
+
+    /// Counts the slots in which this node has no role, and whose frames on its disk are not known to be in an owner's log.
+    fn count_unreplicated(&self) -> u32 {
+        let is_unreplicated = |(number, seat): &(&u16, &Seat)| {
+            let in_log = || self.disk.prefix(**number, seat.term.id.lineage).is_some() && !self.is_ownerless(**number);
+            matches!(seat.role, Role::Watches(None)) && self.disk.holds(**number) && !in_log()
+        };
+        let is_unopened =
+            |number: &u16| !self.seats.contains_key(number) && !matches!(self.slots.get(number), Some(Slot::Owner(_)));
+        let dormant = self.dormant.slots().filter(|number| self.disk.lists(*number) && is_unopened(number));
+        u32::try_from(self.seats.iter().filter(is_unreplicated).count() + dormant.count()).unwrap_or(u32::MAX)
+    }
+
+    /// Namespaces that somebody is in, on any node, and whose slot this node orders; a change shows within sixteen seconds.
+    pub fn namespaces(&self) -> usize {
+        let count = |slot: &Slot| match slot {
+            Slot::Owner(book) => book.namespaces,
+            Slot::Follower(_) => 0,
+        };
+        self.slots.values().map(count).sum()
+    }
+
+    /// When the oldest message was published that waits here for its second copy, Unix milliseconds. Costs as much as a
+    /// census.
+    pub fn waits_since(&self) -> Option<u64> {
+        let oldest = |(number, slot): (&u16, &Slot)| {
+            let Slot::Owner(book) = slot else { return None };
+            let acked = self.seats.get(number).and_then(|seat| seat.lead()?.acked).unwrap_or(0);
+            // What is published again, or comes from another lineage, has the time that it had there.
+            let mut frames = book.tail.iter().map(|tailed| &tailed.frame);
+            frames.find(|frame| frame.n > acked && !frame.is_again()).map(|frame| frame.time_ms)
+        };
+        self.slots.iter().filter_map(oldest).min()
+    }
+}
