@@ -4,7 +4,7 @@
 
 use libfuzzer_sys::fuzz_target;
 
-#[path = "../../node/src/policy/pattern.rs"]
+#[path = "../../node/src/config/pattern.rs"]
 mod pattern;
 
 use pattern::{Fit, Pattern};

@@ -5,7 +5,7 @@
 use libfuzzer_sys::fuzz_target;
 use protocol::engine::Revision;
 
-#[path = "../../node/src/server/query.rs"]
+#[path = "../../node/src/util/query.rs"]
 mod query;
 
 fuzz_target!(|text: &str| {

@@ -14,7 +14,6 @@ mod batch;
 mod body;
 mod cluster;
 mod drain;
-mod health;
 mod openapi;
 mod operations;
 mod page;
@@ -50,6 +49,8 @@ use crate::{
     shard::handler::Node,
 };
 
+pub use crate::state::health::{Check, Fact, HEARTBEAT_MAX, Health, Report};
+pub use crate::state::shutdown::{DrainReport, DrainState};
 use access::Holder;
 pub use access::Keys;
 pub use cluster::{
@@ -57,8 +58,7 @@ pub use cluster::{
     PlacementReport, SeatsReport,
 };
 use drain::DrainOrder;
-pub use drain::{DrainReport, DrainState, Stop};
-pub use health::{Check, Fact, HEARTBEAT_MAX, Health, Report};
+pub use drain::Stop;
 pub use rebalance::{NodeMoves, Rebalance, RebalanceOrder, RebalanceReport};
 use refusal::Refusal;
 pub use rights::{RevokeOrder, RevokeReport, Rights, RightsQuestion, RightsReport};

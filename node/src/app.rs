@@ -5,9 +5,9 @@
 
 mod drain;
 mod handover;
-pub(crate) mod mesh_events;
-pub(crate) mod reload;
-pub(crate) mod shard_thread;
+mod mesh_events;
+mod reload;
+mod shard_thread;
 mod start;
 
 use std::{
@@ -26,31 +26,26 @@ use tokio::{
 };
 
 use crate::{
-    api::{self, DrainReport, DrainState, Fact},
-    app::shard_thread::Kept,
-    cluster::{Cluster, Sampler, key, rebalance::run},
+    api::{self, DrainReport, DrainState},
+    app::{
+        reload::{Configuration, SetFilter},
+        shard_thread::Kept,
+    },
+    cluster::{Cluster, Sampler, auth_admin::Desk, key, rebalance::Coordinator, revocation::Revocations},
     config::{Config, Loaded, Sources, preflight},
     extensions::{
         admin_ui,
-        backend::{backup_node, socket_backup},
+        backend::{Webhooks, backup_node, socket_backup},
     },
     server::tls,
     shard::{
         context::Context,
         handler::{self, Handler, NoHandler},
     },
-    state::{
-        auth::{self, Desk, Revoked},
-        memory, replicated_set,
-        shutdown::Urgency,
-        tombstones::Forgotten,
-    },
-    util::{
-        clock,
-        file_watch::{Configuration, SetFilter},
-    },
+    state::{anti_entropy, auth, health::Fact, memory, shutdown::Urgency},
+    util::clock,
 };
-use start::{Begun, Ends, Node, Serving};
+use start::{Begun, Ends, Node, Services, Serving};
 #[cfg(test)]
 pub(crate) use start::{gateway_alone, gateway_with_inbox, parts_alone};
 
@@ -117,45 +112,46 @@ async fn run(
     let interrupt = signal(SignalKind::interrupt())?;
     let hangup = signal(SignalKind::hangup())?;
     let Begun { node, admin, keys } = start::begin(config, handler, earlier).await?;
-    let context = node.context.clone();
-    let configuration = Configuration::new(&context, sources, set_filter);
+    let (context, services) = (node.context.clone(), node.services.clone());
+    let configuration = Configuration::new(&context, services.api_keys.clone(), sources, set_filter);
+    let (revocations, webhooks) = (Revocations(&context), services.webhooks.as_deref());
     // The admin port answers from before the first client until after the last: that is when somebody looks.
     tokio::select! {
         result = live(node) => result,
-        () = serve_admin(&context, admin) => Ok(()),
+        () = serve_admin(&context, &services, admin) => Ok(()),
         () = beat(&context) => Ok(()),
-        () = run::run(&context) => Ok(()),
+        () = services.rebalancer.run() => Ok(()),
         () = configuration.follow(&context, hangup) => Ok(()),
-        () = tls::watch(&context) => Ok(()),
-        () = auth::watch(&context) => Ok(()),
-        () = replicated_set::follow::<Revoked>(&context) => Ok(()),
+        () = tls::watch(services.port.tls.as_ref(), &context.metrics) => Ok(()),
+        () = auth::watch(&context.gate) => Ok(()),
+        () = anti_entropy::follow(&context, &revocations) => Ok(()),
         () = key::watch(&context, keys) => Ok(()),
-        () = context.api_keys.watch(&context.metrics) => Ok(()),
-        () = replicated_set::follow::<Forgotten>(&context) => Ok(()),
+        () = services.api_keys.watch(&context.metrics) => Ok(()),
+        () = anti_entropy::follow(&context, &*context.forgotten) => Ok(()),
         () = memory::watch(&context) => Ok(()),
-        () = admin_ui::attend(&context) => Ok(()),
-        () = socket_backup::follow(&context) => Ok(()),
-        () = backup_node::attend(&context) => Ok(()),
+        () = admin_ui::attend(&context, &services.visits, &services.api_keys) => Ok(()),
+        () = socket_backup::follow(&context, webhooks) => Ok(()),
+        () = backup_node::attend(&context, webhooks) => Ok(()),
         () = listen_for_signals(terminate, interrupt, &context) => Ok(()),
     }
 }
 
 /// Joins the cluster, serves clients until told to stop, and gives everything back.
 async fn live(node: Node) -> anyhow::Result<()> {
-    let context = node.context.clone();
+    let (context, webhooks) = (node.context.clone(), node.services.webhooks.clone());
     tokio::select! {
         () = joined(&context) => {}
         () = context.departure.reaches(Urgency::Paced) => {}
         () = node.ended.cancelled() => return given_up(&context, node),
     }
     context.handler.on_start(&handler::Node::new(context.clone()));
-    auth::issuer::first_keys(&context).await;
+    auth::issuer::first_keys(&context.gate).await;
     let Serving { shards, mesh, bridge, end, ended } = start::serve_clients(node)?;
     tokio::select! {
         () = context.departure.reaches(Urgency::Paced) => {}
         () = ended.cancelled() => tracing::error!("a thread ended by itself; stopping"),
     }
-    stop(&context, &end, shards, mesh, bridge).await
+    stop(&context, webhooks.as_deref(), &end, shards, mesh, bridge).await
 }
 
 /// The mesh ended before a client was served: another process is this node, for one.
@@ -178,10 +174,10 @@ async fn listen_for_signals(mut terminate: Signal, mut interrupt: Signal, contex
 }
 
 async fn beat(context: &Context) {
-    context.threads.join(context.admin_thread());
+    context.threads.join(context.threads.admin());
     loop {
         context.note_store();
-        context.health.beat(context.admin_thread(), clock::now());
+        context.health.beat(context.threads.admin(), clock::now());
         sleep(BEAT).await;
     }
 }
@@ -209,17 +205,16 @@ impl api::Stop for Stop {
     }
 }
 
-async fn serve_admin(context: &Arc<Context>, listener: tokio::net::TcpListener) {
-    let cluster = Arc::new(Cluster::new(context.clone()));
+async fn serve_admin(context: &Arc<Context>, services: &Services, listener: tokio::net::TcpListener) {
     let state = api::State {
         health: context.health.clone(),
         metrics: context.metrics.clone(),
         node: handler::Node::new(context.clone()),
-        cluster: cluster.clone(),
-        rebalance: cluster,
+        cluster: Arc::new(Cluster::new(context.clone())),
+        rebalance: Arc::new(Coordinator::new(context.clone(), services.rebalancer.clone())),
         stop: Arc::new(Stop(context.clone())),
         rights: Arc::new(Desk(context.clone())),
-        keys: context.api_keys.clone(),
+        keys: services.api_keys.clone(),
         taps: Arc::new(Semaphore::new(api::TAPS_MAX)),
         loopback: context.settings().config.server.admin_listen.ip().is_loopback(),
         refresh: refresh(context.clone()),
@@ -235,6 +230,7 @@ async fn serve_admin(context: &Arc<Context>, listener: tokio::net::TcpListener) 
 /// Gives everything back in the reverse order of the start.
 async fn stop(
     context: &Arc<Context>,
+    webhooks: Option<&Webhooks>,
     end: &Ends,
     shards: Vec<JoinHandle<std::io::Result<Kept>>>,
     mesh: Option<JoinHandle<anyhow::Result<()>>>,
@@ -247,7 +243,7 @@ async fn stop(
     if bridge.is_some_and(|bridge| bridge.join().is_err()) {
         tracing::error!("the bridge ended by a panic");
     }
-    if let Some(webhooks) = &context.webhooks {
+    if let Some(webhooks) = webhooks {
         webhooks.finish(TELL_PATIENCE).await;
     }
     if let Some(handle) = &context.mesh {

@@ -8,10 +8,7 @@ pub(crate) mod key;
 pub(crate) mod revocation;
 pub(crate) mod shedder;
 
-use std::{
-    sync::{Arc, atomic::Ordering},
-    time::Duration,
-};
+use std::{sync::Arc, time::Duration};
 
 use mesh::{
     LANES, Mesh, NodeId, SLOTS, View,
@@ -24,11 +21,12 @@ use prometheus_client::metrics::gauge::Gauge;
 
 use crate::{
     api::{
-        BoxFuture, ClusterInfo, ClusterReport, Fact, LinkReport, LinkState, MemberReport, MemberState, OpenReport,
+        BoxFuture, ClusterInfo, ClusterReport, LinkReport, LinkState, MemberReport, MemberState, OpenReport,
         PlacementReport,
     },
     metrics::{self, Label as _, Lane, MeshRefusal, process},
     shard::context::Context,
+    state::{health::Fact, threads},
     util::clock,
 };
 
@@ -36,19 +34,16 @@ mod changes;
 mod load;
 mod placement;
 pub(crate) mod rebalance;
-mod threads;
 
 pub(crate) use changes::changes;
 pub(crate) use load::load;
-pub(crate) use placement::others;
-pub(crate) use threads::Threads;
 
 /// How long a peer may take to tell its figures.
 const FIGURES_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// This node's own figures.
 pub(crate) fn figures(context: &Context) -> Figures {
-    let connections = context.connections.load(Ordering::Relaxed) as u64;
+    let connections = context.open_connections() as u64;
     let slots = context.mesh.as_ref().map_or(u64::from(SLOTS), |mesh| u64::from(slots(&mesh.view(), context.node)));
     Figures { connections, slots, open: open(&context.metrics), version: env!("CARGO_PKG_VERSION").to_owned() }
 }

@@ -19,7 +19,9 @@ mod environment;
 mod key;
 mod limits;
 mod namespace;
+pub(crate) mod namespace_table;
 mod origins;
+pub(crate) mod pattern;
 pub(crate) mod preflight;
 mod problem;
 mod reload;
@@ -27,7 +29,7 @@ mod render;
 mod secret;
 mod source;
 mod spelling;
-mod url;
+pub(crate) mod token_keys;
 mod value;
 
 #[cfg(test)]
@@ -40,6 +42,8 @@ use std::time::Duration;
 
 use source::Notes;
 
+pub use crate::util::url::Url;
+pub(crate) use admin::ADMIN_UI_NAMESPACE;
 pub use admin::{Admin, ApiKey, Role, read_api_key};
 pub use auth::{Algorithm, Auth, Jwt, KeySet};
 pub use backend::{Backend, Webhooks, Words};
@@ -57,7 +61,6 @@ pub use render::{environment, environment_json, example, show, show_json};
 pub use secret::{KEY_BYTES_MIN, read_key_file, read_password_file};
 pub(crate) use secret::{judge_key, previous_of};
 pub use source::{Facts, File, Flag, Sources};
-pub use url::Url;
 pub(crate) use value::check_path;
 pub use value::{LogFormat, Minority, Networks, Raw, Size, StoreKind, Transports};
 

@@ -20,12 +20,12 @@ use xxhash_rust::xxh3::xxh3_64;
 
 use crate::{
     cli::archive::{Line, Reading},
-    config::Auth,
+    config::{Auth, token_keys::Keys},
     extensions::redis::{
         plain, requests,
         resp::{Part, Replies},
     },
-    state::auth::{self, Keys},
+    state::auth,
     util::envelope,
 };
 

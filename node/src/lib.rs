@@ -29,5 +29,5 @@ mod shard;
 mod state;
 mod util;
 
-pub use server::assets;
-pub use shard::handler;
+pub use crate::server::assets;
+pub use crate::shard::handler;

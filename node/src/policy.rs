@@ -26,20 +26,19 @@ use mesh::{
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use crate::{
-    config::{Class, Config, History, HistoryRule, Namespace, RECOVERY_WINDOW, Recovery, Relay, RoomRule, Who},
-    shard::recovery,
-};
-
 mod capability;
 mod namespaces;
-mod pattern;
+pub(crate) mod recovery;
 #[cfg(test)]
 mod tests;
 
+use crate::config::{
+    Class, Config, History, HistoryRule, Namespace, RECOVERY_WINDOW, Recovery, Relay, RoomRule, Who,
+    namespace_table::Namespaces,
+    pattern::{Fit, Pattern, Rank},
+};
 pub use capability::Capability;
-use namespaces::{Namespaces, Occupancy};
-use pattern::{Fit, Pattern, Rank};
+use namespaces::Occupancy;
 
 /// What a client wants to do. Tokens write it in lower case.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]

@@ -8,7 +8,6 @@ mod acceptor;
 pub mod assets;
 mod cors;
 pub(crate) mod forward;
-mod query;
 mod remote_addr;
 mod site;
 pub(crate) mod tls;
@@ -41,17 +40,16 @@ use crate::{
     server::{
         forward::edge,
         transport::{
-            Body, PollReply,
+            Body,
             polling::{self, Home},
         },
     },
-    shard::{Shard, message::Message, tcp::Tcp},
+    shard::{Shard, message::Message, poll_reply::PollReply, tcp::Tcp},
     state::admission::{Newcomer, NoPlace},
-    util::{clock, http_syntax},
+    util::{clock, http_syntax, query::Query},
 };
 
 pub(crate) use acceptor::accept;
-pub(crate) use query::Query;
 
 /// When somebody who is sent away may come again, in seconds.
 const RETRY_AFTER: &str = "5";
@@ -60,9 +58,18 @@ const RETRY_ELSEWHERE: &str = "1";
 /// Smallest header buffer hyper takes.
 const HEADER_BYTES_MIN: usize = 8 * 1024;
 
+/// What the client port serves with, besides the shards.
+pub(crate) struct ClientPort {
+    /// The client bundle and the demo page.
+    pub(crate) assets: assets::Assets,
+    /// TLS on the client port, if it is configured.
+    pub(crate) tls: Option<tls::Tls>,
+}
+
 /// Answers the requests of one connection, which has `waited` away so much of the time for its headers.
 async fn serve(
     shard: Rc<Shard>,
+    port: &ClientPort,
     stream: impl AsyncRead + AsyncWrite + Unpin + Send + 'static,
     guest: Guest,
     waited: Duration,
@@ -76,7 +83,7 @@ async fn serve(
     let service = service_fn(|request| {
         served.set(true);
         let shard = shard.clone();
-        async move { Ok::<_, Infallible>(answer(&shard, guest, request).await) }
+        async move { Ok::<_, Infallible>(answer(&shard, port, guest, request).await) }
     });
     let mut http = http1::Builder::new();
     http.timer(TokioTimer::new())
@@ -93,14 +100,14 @@ async fn serve(
 }
 
 /// Answers one request of the client port.
-async fn answer(shard: &Rc<Shard>, guest: Guest, request: Request<Incoming>) -> Response<Body> {
+async fn answer(shard: &Rc<Shard>, port: &ClientPort, guest: Guest, request: Request<Incoming>) -> Response<Body> {
     if let Err(message) = http_syntax::check(&request) {
         return malformed(shard, message);
     }
     let context = shard.context();
     let settings = context.settings().clone();
     let origin = request.headers().get(header::ORIGIN).cloned();
-    let mut response = if let Some(response) = site::respond(context, &request) {
+    let mut response = if let Some(response) = site::respond(context, &port.assets, &request) {
         response
     } else if site::is_same_path(request.uri().path(), &settings.config.socketio.path) {
         engine(shard, guest, request).await
@@ -109,7 +116,7 @@ async fn answer(shard: &Rc<Shard>, guest: Guest, request: Request<Incoming>) -> 
     };
     cors::allow(&settings.config.server.allowed_origins, origin.as_ref(), response.headers_mut());
     // Who comes by a connection of its own next time may come to another node.
-    if context.stop_accepting.is_cancelled() && response.status() != StatusCode::SWITCHING_PROTOCOLS {
+    if !context.departure.is_accepting() && response.status() != StatusCode::SWITCHING_PROTOCOLS {
         response.headers_mut().insert(header::CONNECTION, HeaderValue::from_static("close"));
     }
     response
@@ -134,7 +141,7 @@ async fn engine(shard: &Rc<Shard>, guest: Guest, request: Request<Incoming>) -> 
     let visit = Visit::of(guest, request.headers(), &shard.context().settings().config.server.trusted_proxies);
     let routed = route(shard, &visit, &request, &query).await;
     if let Ok(Route::Poll { home: Home::Elsewhere, .. } | Route::WebSocket(Some((Home::Elsewhere, _)))) = routed {
-        shard.context().addresses.note_forwarded(visit.address, clock::now());
+        shard.context().permits.addresses().note_forwarded(visit.address, clock::now());
     }
     match routed {
         Ok(Route::Poll { home, sid, callback }) => {

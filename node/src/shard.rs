@@ -3,14 +3,18 @@
 //! Invariants: the gateway is borrowed only inside `with`, which never awaits; every input ends by waking the turn; every
 //! task that has something to finish is on one tracker and ends with the shard.
 
+pub(crate) mod client_limiter;
 pub(crate) mod commands;
 pub(crate) mod connection;
 pub(crate) mod context;
 pub(crate) mod counters;
+pub(crate) mod export;
+pub(crate) mod forwarded;
 pub(crate) mod gateway;
 pub mod handler;
 pub(crate) mod message;
 pub(crate) mod outbox;
+pub(crate) mod poll_reply;
 pub(crate) mod raw_socket;
 pub(crate) mod recovery;
 pub(crate) mod room;

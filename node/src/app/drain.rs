@@ -14,10 +14,10 @@ use tokio::time::{Instant, MissedTickBehavior, interval_at, sleep, sleep_until, 
 
 use super::handover::{self, Wait, has_heirs};
 use crate::{
-    api::{DrainState, Fact},
+    api::DrainState,
     cluster::shedder::Shedder,
     shard::context::Context,
-    state::shutdown::Urgency,
+    state::{health::Fact, shutdown::Urgency},
     util::{clock, pace::Pace},
 };
 
@@ -95,7 +95,7 @@ async fn say(context: &Context, gone: &Cell<Option<Instant>>) -> Infallible {
             (report.remaining, report.rate, report.slots) = (remaining as u64, (told - before) as u64, slots);
         });
         let report = context.departure.report();
-        let requests = context.carried.requests();
+        let requests = context.departure.carried().requests();
         let bytes = context.store.stats().queue_bytes;
         tracing::info!(
             state = report.state.as_str(),
@@ -127,7 +127,7 @@ async fn announce(context: &Context) {
         () = sleep(drain.delay) => {}
         () = context.departure.reaches(Urgency::AtOnce) => {}
     }
-    context.stop_accepting.cancel();
+    context.departure.stop_accepting();
 }
 
 /// Tells every connection to leave, at a pace that spreads them over the drain window, and waits until they are gone.
@@ -175,20 +175,23 @@ fn hurry(context: &Context) -> Option<&'static str> {
 
 /// Polls of other nodes' sessions that wait here are handed back, and what else is carried comes to its end.
 async fn end_requests(context: &Context) {
-    context.last_call.cancel();
+    context.departure.last_call().cancel();
     let ended = async {
-        while context.carried.requests() > 0 {
+        while context.departure.carried().requests() > 0 {
             sleep(STEP).await;
         }
     };
     if timeout(REQUESTS_MAX, ended).await.is_err() {
-        tracing::warn!(requests = context.carried.requests(), "requests for sessions of other nodes are cut off");
+        tracing::warn!(
+            requests = context.departure.carried().requests(),
+            "requests for sessions of other nodes are cut off"
+        );
     }
 }
 
 /// Connections of clients to this node.
 fn remaining(context: &Context) -> usize {
-    let remaining = context.open_connections() + context.carried.websockets();
+    let remaining = context.open_connections() + context.departure.carried().websockets();
     context.metrics.drain_remaining_connections.set(i64::try_from(remaining).unwrap_or(i64::MAX));
     remaining
 }

@@ -22,20 +22,21 @@ use mesh::{
 use protocol::{sid::Sid, socketio::Args};
 
 use crate::{
-    api::Fact,
-    cluster::{changes, figures, load, rebalance::run},
-    extensions::backend::socket_backup,
-    metrics::{self, DropReason, Metrics},
-    server::forward::Forwarded,
+    cluster::{changes, figures, load, rebalance::Rebalancer, revocation::Revocations},
+    extensions::backend::{Webhooks, socket_backup},
+    metrics,
     shard::{
         commands::Order,
         context::Context,
+        counters::note_dropped,
+        forwarded::Forwarded,
         gateway::{Back, Report, Survey},
         handler::Audience,
         message::Message,
     },
     state::{
         auth::Revoked,
+        health::Fact,
         replicated_set::{self, Facts as _},
         tombstones::Forgotten,
     },
@@ -45,14 +46,16 @@ use crate::{
 /// See the module.
 pub(crate) struct Peers {
     context: Arc<Context>,
+    rebalancer: Arc<Rebalancer>,
+    webhooks: Option<Arc<Webhooks>>,
     /// What the cluster was like before.
     view: ArcSwapOption<View>,
 }
 
 impl Peers {
     /// Sorts for the shards of `context`.
-    pub(crate) fn new(context: Arc<Context>) -> Peers {
-        Peers { context, view: ArcSwapOption::empty() }
+    pub(crate) fn new(context: Arc<Context>, rebalancer: Arc<Rebalancer>, webhooks: Option<Arc<Webhooks>>) -> Peers {
+        Peers { context, rebalancer, webhooks, view: ArcSwapOption::empty() }
     }
 
     fn everybody(&self, message: impl Fn() -> Message) {
@@ -135,15 +138,15 @@ impl Peers {
             }
             Ok(Request::Load) => responder.answer(load(&self.context).encode()),
             Ok(Request::Balance(balance)) => {
-                responder.answer(run::handle(&self.context, balance).encode());
+                responder.answer(self.rebalancer.handle(balance).encode());
             }
             Ok(Request::Facts { kind, said }) => {
                 let known = match kind {
-                    Forgotten::KIND => replicated_set::handle::<Forgotten>(&self.context, said),
-                    Revoked::KIND => replicated_set::handle::<Revoked>(&self.context, said),
+                    Forgotten::KIND => replicated_set::handle(&*self.context.forgotten, said),
+                    Revoked::KIND => replicated_set::handle(&Revocations(&self.context), said),
                     // Without webhooks here nobody will be told, and nobody has to wait for that.
                     socket_backup::KIND => {
-                        self.context.webhooks.as_ref().map_or(Some(Vec::new()), |hooks| hooks.inherit(from, said))
+                        self.webhooks.as_ref().map_or(Some(Vec::new()), |hooks| hooks.inherit(from, said))
                     }
                     _ => None,
                 };
@@ -186,17 +189,6 @@ impl Peers {
             let forwarded = Forwarded { what: errand.what, sid, pipe };
             self.context.shards[usize::from(shard)].send(Message::Forwarded(forwarded));
         }
-    }
-}
-
-/// Counts a frame of a peer that cannot be read: one of a later version is skipped, any other is dropped. A peer could send
-/// many: they are counted, and only those who ask for it are told of each.
-pub(crate) fn note_dropped(metrics: &Metrics, from: mesh::NodeId, error: &DecodeError) {
-    tracing::debug!(%from, %error, "dropped a frame of a peer");
-    if error.is_newer() {
-        metrics.mesh_skipped.inc();
-    } else {
-        metrics.dropped.of(DropReason::Mesh).inc();
     }
 }
 

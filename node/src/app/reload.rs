@@ -18,10 +18,10 @@ use std::{
 use tokio::{signal::unix::Signal, time::sleep};
 
 use crate::{
+    api::Keys,
     config::{Problem, Sources, changes, load, preflight, renew},
     metrics::ReloadResult,
-    shard::context::Context,
-    state::settings::Settings,
+    state::{NodeState, settings::Settings},
     util::{clock, file_watch::LOOK_EVERY},
 };
 
@@ -32,6 +32,7 @@ pub(crate) type SetFilter = std::rc::Rc<dyn Fn(&str) -> Result<(), String>>;
 pub(crate) struct Configuration {
     sources: Option<Sources>,
     set_filter: SetFilter,
+    api_keys: Arc<Keys>,
     /// What the store was opened to keep.
     kept: Duration,
 }
@@ -45,13 +46,18 @@ struct Renewed {
 
 impl Configuration {
     /// That of a node that just started. Without a file there is nothing to read again.
-    pub(crate) fn new(context: &Context, sources: Option<Sources>, set_filter: SetFilter) -> Configuration {
+    pub(crate) fn new(
+        context: &NodeState,
+        api_keys: Arc<Keys>,
+        sources: Option<Sources>,
+        set_filter: SetFilter,
+    ) -> Configuration {
         let sources = sources.filter(|sources| sources.file.is_some());
-        Configuration { sources, set_filter, kept: context.settings().policy.longest_ttl() }
+        Configuration { sources, set_filter, api_keys, kept: context.settings().policy.longest_ttl() }
     }
 
     /// Reads it again whenever somebody asks, for as long as the node lives.
-    pub(crate) async fn follow(&self, context: &Context, mut hangup: Signal) {
+    pub(crate) async fn follow(&self, context: &NodeState, mut hangup: Signal) {
         let in_terminal = stderr().is_terminal();
         self.note(context, true);
         let mut mounted = self.mounted();
@@ -89,20 +95,20 @@ impl Configuration {
         }
     }
 
-    fn renew(&self, context: &Context, sources: &Sources) -> Result<Renewed, Vec<String>> {
+    fn renew(&self, context: &NodeState, sources: &Sources) -> Result<Renewed, Vec<String>> {
         let found = load(&sources.again()).map_err(|problems| said(&problems))?;
         let before = context.settings().clone();
         let config = renew(&before.config, &found).map_err(|problems| said(&problems))?;
         // What can still fail comes first.
         preflight::descriptors(&config, &found.origins).map_err(|why| vec![why.to_string()])?;
-        context.api_keys.set_files(&config.admin.keys).map_err(|why| vec![format!("admin.keys: {why}")])?;
+        self.api_keys.set_files(&config.admin.keys).map_err(|why| vec![format!("admin.keys: {why}")])?;
         if config.log.filter != before.config.log.filter {
             (self.set_filter)(&config.log.filter).map_err(|why| vec![why])?;
         }
         let changed = changes(&before.config, &config);
         let mut needs_restart = changes(&config, &found.config);
         context.gate.renew(&config);
-        context.addresses.set_limits(&config.limits);
+        context.permits.addresses().set_limits(&config.limits);
         let mut settings = Settings::new(config);
         settings.policy.succeed(&before.policy);
         if settings.policy.longest_ttl() > self.kept {
@@ -118,7 +124,7 @@ impl Configuration {
         fs::read_link(Path::new(&file.name).parent()?.join("..data")).ok()
     }
 
-    fn note(&self, context: &Context, good: bool) {
+    fn note(&self, context: &NodeState, good: bool) {
         let metrics = &context.metrics;
         metrics.config_last_reload_successful.set(i64::from(good));
         let now = i64::try_from(clock::wall_ms() / 1_000).unwrap_or(i64::MAX);

@@ -23,8 +23,7 @@ use tokio::{
 use tokio_util::sync::CancellationToken;
 
 use crate::{
-    api::Fact,
-    server::{self, forward, transport::websocket},
+    server::{self, ClientPort, forward, transport::websocket},
     shard::{
         Shard, commands,
         context::Context,
@@ -33,6 +32,7 @@ use crate::{
         message::Message,
         ws_writer::Line,
     },
+    state::health::Fact,
     util::{clock, conn_key::ConnKey, mailbox},
 };
 
@@ -48,6 +48,7 @@ const END_PATIENCE: Duration = Duration::from_millis(200);
 pub(crate) struct Start {
     pub(crate) number: u8,
     pub(crate) context: Arc<Context>,
+    pub(crate) port: Arc<ClientPort>,
     pub(crate) slots: Slots,
     pub(crate) inbox: mailbox::Receiver<Message>,
     pub(crate) listener: std::net::TcpListener,
@@ -69,13 +70,13 @@ pub(crate) fn run(start: Start) -> std::io::Result<Kept> {
 }
 
 async fn serve(start: Start) -> std::io::Result<Kept> {
-    let Start { number, context, slots, inbox, listener, end, missing } = start;
+    let Start { number, context, port, slots, inbox, listener, end, missing } = start;
     listener.set_nonblocking(true)?;
     let listener = tokio::net::TcpListener::from_std(listener)?;
     context.threads.join(usize::from(number));
     let shard = Shard::new(number, context, slots, end);
     shard.spawn(read_mailbox(shard.clone(), inbox));
-    shard.spawn(server::accept(shard.clone(), listener));
+    shard.spawn(server::accept(shard.clone(), port, listener));
     if number == 0 {
         let metrics = shard.context().metrics.clone();
         shard.spawn(async move { log_refusals(&metrics).await });

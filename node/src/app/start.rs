@@ -3,6 +3,7 @@
 //! Invariants: every listener is bound before any thread runs, so that a taken port is one clear error; clients are
 //! accepted last, when the node knows which slots it owns.
 
+mod assemble;
 mod layers;
 mod log;
 mod mesh_thread;
@@ -15,54 +16,37 @@ use std::{
 };
 
 use anyhow::Context as _;
-use arc_swap::ArcSwap;
+use mesh::ClusterKeys;
 #[cfg(test)]
 use mesh::slot::Slots;
-use mesh::{ClusterKeys, Mesh, NodeId};
 use persistence::{Kind, Opened};
 use socket2::{Domain, Socket, Type};
 use tokio_util::sync::CancellationToken;
 
-use layers::Layers;
+pub(super) use assemble::Services;
+use assemble::{Inboxes, assemble};
 pub(super) use log::log;
 
 #[cfg(test)]
-use crate::shard::gateway::Gateway;
+use crate::shard::{gateway::Gateway, message::Message};
 use crate::{
-    api::Health,
-    app::shard_thread::{self, Kept},
-    cluster::{Threads, key, rebalance::run::Rebalancer},
-    config::{Config, Store, StoreKind, TlsFiles, preflight},
-    extensions::{
-        backend::{self, Behind},
-        redis::{self, Outward},
+    app::{
+        mesh_events::Peers,
+        shard_thread::{self, Kept},
     },
-    metrics::Metrics,
+    cluster::key,
+    config::{Config, StoreKind, preflight},
+    extensions::redis,
     policy::Policy,
-    server::{
-        assets::{Assets, Options},
-        forward::Carried,
-        tls::Tls,
-    },
     shard::{
         context::{Context, STORE_QUEUE_BYTES},
+        export::Outward,
         handler::Handler,
-        message::Message,
     },
-    state::{
-        auth::Gate,
-        ip_limits::Addresses,
-        memory,
-        settings::{Live, Settings},
-        shutdown::Departure,
-        tombstones::Forgotten,
-    },
+    state::memory,
     util::{
         clock,
         mailbox::{self, mailbox},
-        names::Names,
-        pressure::Pressure,
-        sid_keys::SidKeys,
     },
 };
 
@@ -82,6 +66,7 @@ pub(super) struct Begun {
 /// Everything that clients wait for.
 pub(super) struct Node {
     pub(super) context: Arc<Context>,
+    pub(super) services: Services,
     opened: Opened,
     inboxes: Inboxes,
     outward: Option<mailbox::Receiver<Outward>>,
@@ -110,8 +95,6 @@ pub(super) struct Serving {
     pub(super) ended: CancellationToken,
 }
 
-type Inboxes = Vec<mailbox::Receiver<Message>>;
-
 /// Opens the store, binds every listener and starts the mesh, with a generation above `earlier`.
 pub(super) async fn begin(config: Config, handler: Arc<dyn Handler>, earlier: u64) -> anyhow::Result<Begun> {
     preflight::volume(&config)?;
@@ -130,15 +113,16 @@ pub(super) async fn begin(config: Config, handler: Arc<dyn Handler>, earlier: u6
     };
     let mesh = bound.as_ref().map(|(mesh, _)| mesh.clone());
     let (outgoing, outward) = tells_outside(&config).then(mailbox).unzip();
-    let (context, inboxes) = context(config, handler, &opened, (mesh, outgoing), keys.as_ref())?;
+    let (context, services, inboxes) = assemble(config, handler, &opened, (mesh, outgoing), keys.as_ref())?;
     context.note_store();
-    let mesh = bound.map(|(_, thread)| thread.run(context.clone()));
-    Ok(Begun { node: Node { context, opened, inboxes, outward, listeners, mesh, end, ended }, admin, keys })
+    let peers = Peers::new(context.clone(), services.rebalancer.clone(), services.webhooks.clone());
+    let mesh = bound.map(|(_, thread)| thread.run(context.clone(), peers));
+    Ok(Begun { node: Node { context, services, opened, inboxes, outward, listeners, mesh, end, ended }, admin, keys })
 }
 
 /// Starts the shards.
 pub(super) fn serve_clients(node: Node) -> anyhow::Result<Serving> {
-    let Node { context, opened, inboxes, outward, listeners, mesh, end, ended } = node;
+    let Node { context, services, opened, inboxes, outward, listeners, mesh, end, ended } = node;
     let mut shards = Vec::with_capacity(inboxes.len());
     let missing = Arc::new(AtomicUsize::new(inboxes.len()));
     for (number, (inbox, listener)) in inboxes.into_iter().zip(listeners).enumerate() {
@@ -146,7 +130,8 @@ pub(super) fn serve_clients(node: Node) -> anyhow::Result<Serving> {
         let number = u8::try_from(number).unwrap_or(u8::MAX);
         let slots = slots::restore(&context, &opened, number)?;
         let (context, end, missing) = (context.clone(), end.shards.clone(), missing.clone());
-        let start = shard_thread::Start { number, context, slots, inbox, listener, end, missing };
+        let start =
+            shard_thread::Start { number, context, port: services.port.clone(), slots, inbox, listener, end, missing };
         let ended = ended.clone().drop_guard();
         shards.push(thread::Builder::new().name(format!("shard-{number}")).spawn(move || {
             let _ended = ended;
@@ -192,7 +177,7 @@ pub(crate) fn parts_alone(
     let loaded = load(&Sources { file, environment: Vec::new(), flags: Vec::new(), facts });
     let config = loaded.map_err(|problems| anyhow::anyhow!("{problems:?}"))?.config;
     let opened = open_store(&config)?;
-    let (context, mut inboxes) = context(config, Arc::new(handler), &opened, (None, None), None)?;
+    let (context, _, mut inboxes) = assemble(config, Arc::new(handler), &opened, (None, None), None)?;
     let slots = slots::restore(&context, &opened, 0)?;
     Ok((context, slots, inboxes.remove(0)))
 }
@@ -249,99 +234,9 @@ fn cluster_keys(config: &Config) -> anyhow::Result<Option<ClusterKeys>> {
     Ok(Some(keys))
 }
 
-fn context(
-    config: Config,
-    handler: Arc<dyn Handler>,
-    opened: &Opened,
-    (mesh, outward): (Option<Mesh>, Option<mailbox::Sender<Outward>>),
-    keys: Option<&ClusterKeys>,
-) -> anyhow::Result<(Arc<Context>, Inboxes)> {
-    let shards = config.server.shards;
-    let threads = thread_names(shards, mesh.is_some());
-    let sid_keys = match keys {
-        Some(keys) => SidKeys::new(keys),
-        None => {
-            let mut random = [0; 32];
-            getrandom::fill(&mut random).context("the system has no randomness")?;
-            SidKeys::alone(&random)
-        }
-    };
-    let assets = Assets::new(&Options {
-        path: &config.socketio.path,
-        serve_client: config.socketio.serve_client,
-        demo: config.server.demo,
-        builtin_prefix: &config.socketio.builtin_prefix,
-    });
-    let metrics = Arc::new(Metrics::new(&threads));
-    let tls = tls(&config, &metrics)?;
-    let forgotten = forgotten(&config.store);
-    let names = Names::new(config.limits.name_bytes, &config.socketio.builtin_prefix);
-    let gate = Gate::new(&config, names.clone(), metrics.clone());
-    let gate = gate.map_err(|error| anyhow::anyhow!("auth.jwt: {error}"))?;
-    let behind = backend::start(&config, opened.generation, &metrics);
-    let Behind { asked, told: webhooks } = behind.map_err(|error| anyhow::anyhow!("backend: {error}"))?;
-    let (node, addresses) = (NodeId(config.cluster.ordinal), Addresses::new(&config.limits));
-    let live = Live::new(ArcSwap::from_pointee(Settings::new(config)));
-    let layers = Layers::around(handler, asked, &gate, (&names, &live))?;
-    let (senders, inboxes) = (0..shards).map(|_| mailbox()).unzip();
-    let context = Context {
-        metrics,
-        health: Arc::new(Health::new(&threads, clock::now())),
-        threads: Threads::new(threads.len()),
-        assets,
-        tls,
-        gate,
-        api_keys: layers.api_keys,
-        visits: layers.visits,
-        names,
-        forgotten: Arc::new(forgotten),
-        layer: layers.handler.layer(),
-        headers: layers.headers,
-        webhooks,
-        handler: layers.handler,
-        node,
-        generation: opened.generation,
-        sid_keys,
-        shards: senders,
-        store: opened.store.clone(),
-        mesh,
-        outward,
-        stop_accepting: CancellationToken::new(),
-        last_call: CancellationToken::new(),
-        carried: Carried::default(),
-        departure: Departure::default(),
-        rebalancer: Rebalancer::default(),
-        pressure: Pressure::default(),
-        addresses,
-        connections: AtomicUsize::new(0),
-        live,
-    };
-    Ok((Arc::new(context), inboxes))
-}
-
 /// Whether what clients publish goes out over a bridge.
 fn tells_outside(config: &Config) -> bool {
     config.bridge.redis.url.is_some() && config.bridge.redis.mode.tells()
-}
-
-fn tls(config: &Config, metrics: &Metrics) -> anyhow::Result<Option<Tls>> {
-    let TlsFiles { cert: Some(cert), key: Some(key) } = &config.server.tls else { return Ok(None) };
-    let tls = Tls::new(cert, key, metrics).map_err(|error| anyhow::anyhow!("server.tls: {error}"))?;
-    Ok(Some(tls))
-}
-
-/// Threads that show that they live, in the order of their indices (`Context::admin_thread`, `Context::mesh_thread`).
-fn thread_names(shards: usize, mesh: bool) -> Vec<String> {
-    let shards = (0..shards).map(|shard| format!("shard-{shard}"));
-    shards.chain(["admin".to_owned()]).chain(mesh.then(|| "mesh".to_owned())).collect()
-}
-
-/// What the node knows of deleted histories.
-fn forgotten(store: &Store) -> Forgotten {
-    match store.kind {
-        StoreKind::Sled => Forgotten::read(&store.dir),
-        StoreKind::Memory => Forgotten::default(),
-    }
 }
 
 fn announce(context: &Context) {

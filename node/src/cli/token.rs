@@ -16,8 +16,8 @@ use super::{
 };
 use crate::{
     api::{RevokeOrder, RevokeReport},
-    config::{self, Config, Flag, Jwt, KeySet, Raw},
-    state::auth::{self, BadToken, Keys, issuer::Issuer},
+    config::{self, Config, Flag, Jwt, KeySet, Raw, token_keys::Keys},
+    state::auth::{self, BadToken, issuer::Issuer},
     util::{
         clock,
         terminal::{printable, printable_json},

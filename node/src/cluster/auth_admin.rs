@@ -6,14 +6,15 @@ use protocol::socket_id;
 
 use crate::{
     api::{BoxFuture, RevokeOrder, RevokeReport, Rights, RightsQuestion, RightsReport},
+    cluster::revocation::Revocations,
     policy::{Action, Denied, Rule, Subject},
     shard::{
         context::Context,
         handler::{Code, Identity},
     },
     state::{
-        auth::{LEEWAY, Revoked, Span, Whose},
-        replicated_set,
+        anti_entropy,
+        auth::{LEEWAY, Span, Whose},
     },
     util::clock,
 };
@@ -79,7 +80,7 @@ impl Rights for Desk {
             // Whoever signs in again in this very second has a token that cannot be told from the old ones.
             let issued_before = order.issued_before.unwrap_or(now + 1);
             let entry = (whose, Span { issued_before, until });
-            let Some(silent) = replicated_set::tell::<Revoked>(&self.0, entry).await else {
+            let Some(silent) = anti_entropy::tell(&self.0, &Revocations(&self.0), entry).await else {
                 return Err(
                     "so much is revoked that no more can be remembered; it is forgotten as tokens end".to_owned()
                 );

@@ -3,7 +3,7 @@
 //! Invariants: as `cluster`; where the ring would have a slot is said beside who has it, and never instead of it.
 
 use mesh::{
-    NodeId, View,
+    NodeId,
     room::RoomKey,
     wire::{
         request::{Part, Request, Seats},
@@ -16,6 +16,7 @@ use super::{Cluster, FIGURES_TIMEOUT, name};
 use crate::{
     api::{PlacementReport, SeatsReport},
     shard::{context::Context, message::Message},
+    state::node::others,
     util::envelope,
 };
 
@@ -56,12 +57,6 @@ impl Cluster {
         report.partial = !report.silent.is_empty();
         tell(report, Seats::best(known), mark, |node| name(&view, node))
     }
-}
-
-/// All nodes but this one that may have a seat, by name.
-pub(crate) fn others(view: &View, me: NodeId) -> impl Iterator<Item = (NodeId, String)> {
-    let members = view.members.iter().chain(&view.outside).filter(move |member| member.node != me);
-    members.filter(|member| member.state != mesh::MemberState::Down).map(|member| (member.node, member.name.clone()))
 }
 
 /// What this node knows; `None` if the slot's shard does not say so in time.

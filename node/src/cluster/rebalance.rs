@@ -3,8 +3,10 @@
 //! Invariants: the asked node plans for all, from figures of this moment; an order that any figure is missing for is
 //! refused; a node that cannot be told what to do is said to be silent.
 
-pub(crate) mod plan;
-pub(crate) mod run;
+mod plan;
+mod run;
+
+use std::sync::Arc;
 
 use mesh::{
     NodeId,
@@ -12,13 +14,22 @@ use mesh::{
 };
 
 use self::plan::{Has, Plan};
+pub(crate) use self::run::Rebalancer;
 use super::{Cluster, FIGURES_TIMEOUT};
 use crate::{
     api::{BoxFuture, ClusterInfo as _, MemberState, NodeMoves, Rebalance, RebalanceOrder, RebalanceReport},
+    shard::context::Context,
     state::shutdown::Urgency,
 };
 
-impl Rebalance for Cluster {
+/// Plans a rebalance for the whole cluster, and sends each node its part.
+pub(crate) struct Coordinator {
+    context: Arc<Context>,
+    cluster: Cluster,
+    local: Arc<Rebalancer>,
+}
+
+impl Rebalance for Coordinator {
     fn rebalance(&self, order: RebalanceOrder) -> BoxFuture<'_, Result<RebalanceReport, String>> {
         Box::pin(self.order(order))
     }
@@ -31,7 +42,12 @@ impl Rebalance for Cluster {
     }
 }
 
-impl Cluster {
+impl Coordinator {
+    /// `local` carries out this node's part.
+    pub(crate) fn new(context: Arc<Context>, local: Arc<Rebalancer>) -> Coordinator {
+        Coordinator { cluster: Cluster::new(context.clone()), context, local }
+    }
+
     async fn order(&self, order: RebalanceOrder) -> Result<RebalanceReport, String> {
         let RebalanceOrder { limit, over_ms, dry_run, stop } = order;
         let members = self.members().await;
@@ -52,7 +68,7 @@ impl Cluster {
 
     /// Everybody who is here or on the way out, by ordinal.
     async fn members(&self) -> Vec<(NodeId, Has)> {
-        let report = self.cluster().await;
+        let report = self.cluster.cluster().await;
         let here = report.members.into_iter().filter(|member| member.state != MemberState::Down);
         here.map(|member| {
             let has = Has { name: member.node, state: member.state, connections: member.connections };
@@ -94,7 +110,7 @@ impl Cluster {
     async fn say(&self, node: NodeId, balance: Balance) -> Option<Moving> {
         let context = &self.context;
         if node == context.node {
-            return Some(run::handle(context, balance));
+            return Some(self.local.handle(balance));
         }
         let mesh = context.mesh.as_ref()?;
         let answer = mesh.request(node, Request::Balance(balance).encode(), FIGURES_TIMEOUT).await.ok()?;

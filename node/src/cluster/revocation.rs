@@ -11,16 +11,19 @@ use crate::{
     util::clock,
 };
 
-impl Facts for Revoked {
+/// The revoked tokens of a node, as a replicated set.
+pub(crate) struct Revocations<'a>(pub(crate) &'a Context);
+
+impl Facts for Revocations<'_> {
     type Fact = Entry;
 
-    const KIND: &'static str = "revoked";
+    const KIND: &'static str = Revoked::KIND;
 
     /// Has whom they are about closed.
-    fn learn(context: &Context, facts: Vec<Entry>) -> bool {
+    fn learn(&self, facts: Vec<Entry>) -> bool {
         let (mut is_new, mut fits) = (false, true);
         {
-            let mut revoked = context.gate.revoked_mut();
+            let mut revoked = self.0.gate.revoked_mut();
             for entry in facts {
                 let added = revoked.add(entry);
                 is_new |= added == Some(true);
@@ -28,24 +31,24 @@ impl Facts for Revoked {
             }
         }
         if is_new {
-            context.shards.iter().for_each(|shard| shard.send(Message::Revoked));
+            self.0.shards.iter().for_each(|shard| shard.send(Message::Revoked));
         }
         fits
     }
 
-    fn all(context: &Context) -> Vec<Entry> {
-        context.gate.revoked().iter().collect()
+    fn all(&self) -> Vec<Entry> {
+        self.0.gate.revoked().iter().collect()
     }
 
-    fn digest(context: &Context) -> u64 {
-        context.gate.revoked().digest()
+    fn digest(&self) -> u64 {
+        self.0.gate.revoked().digest()
     }
 
-    fn matter(context: &Context) -> bool {
-        context.gate.takes_tokens()
+    fn matter(&self) -> bool {
+        self.0.gate.takes_tokens()
     }
 
-    fn expire(context: &Context) {
-        context.gate.revoked_mut().forget(clock::wall_ms() / 1_000);
+    fn expire(&self) {
+        self.0.gate.revoked_mut().forget(clock::wall_ms() / 1_000);
     }
 }

@@ -56,3 +56,6 @@ pub fn read_api_key(path: &Path) -> Result<Vec<u8>, String> {
     let sendable = key.iter().all(u8::is_ascii_graphic);
     if sendable { Ok(key) } else { Err(format!("{} holds bytes that no HTTP header can carry", path.display())) }
 }
+
+/// The namespace that the Admin UI connects to.
+pub(crate) const ADMIN_UI_NAMESPACE: &str = "/admin";

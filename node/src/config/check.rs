@@ -19,7 +19,7 @@ use super::secret::{is_world_readable, read_key_file};
 use super::spelling::is_log_filter;
 use super::value::{Setting, quote};
 use super::{Code, Config, Drain, Origin, Problem, Size};
-use crate::{extensions::admin_ui, server::tls::Pair};
+use crate::{config::ADMIN_UI_NAMESPACE, util::tls_pair::Pair};
 
 const MAKE_A_KEY: &str = "make one: head -c 32 /dev/urandom | base64";
 const HOUR: Duration = Duration::from_secs(3600);
@@ -249,8 +249,8 @@ impl Checker<'_> {
             let message = "\"admin.ui\" = true needs a key: everybody can reach the client port";
             self.refuse(Code::Conflict, "admin.ui", message, "write an [[admin.keys]]");
         }
-        if self.config.namespaces.iter().any(|namespace| namespace.name == admin_ui::NAMESPACE) {
-            let message = format!("\"admin.ui\" = true takes the namespace {}", quote(admin_ui::NAMESPACE));
+        if self.config.namespaces.iter().any(|namespace| namespace.name == ADMIN_UI_NAMESPACE) {
+            let message = format!("\"admin.ui\" = true takes the namespace {}", quote(ADMIN_UI_NAMESPACE));
             self.refuse(Code::Conflict, "admin.ui", message, "give your own [[namespace]] another name");
         }
     }

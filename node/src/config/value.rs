@@ -11,7 +11,8 @@ use std::time::Duration;
 
 use ipnet::IpNet;
 
-use super::{Origin, url::without_password};
+use super::Origin;
+use crate::util::url::{Url, without_password};
 
 /// A value before its key gave it a type.
 #[derive(Clone, Debug, PartialEq)]
@@ -367,5 +368,14 @@ impl Setting for Networks {
     }
     fn literal(&self) -> String {
         list(&self.0.iter().map(ToString::to_string).collect::<Vec<_>>())
+    }
+}
+
+impl Setting for Url {
+    fn read(raw: &Raw) -> Result<Self, String> {
+        text(raw).unwrap_or_default().parse()
+    }
+    fn literal(&self) -> String {
+        quote(&self.uri().to_string())
     }
 }

@@ -26,7 +26,7 @@ use tokio::sync::Notify;
 
 use crate::{
     api::Keys,
-    config::Role,
+    config::{ADMIN_UI_NAMESPACE, Role},
     shard::handler::{
         Ack, Admission, Args, Code, Decision, Departure, Event, Handled, Handler, Handshake, Identity, Later, Layer,
         Message, Node, Publish, Reached, Refused, Reply, Socket, Speech,
@@ -36,8 +36,6 @@ use crate::{
 
 pub(crate) use poller::attend;
 
-/// What the page calls it.
-pub(crate) const NAMESPACE: &str = "/admin";
 /// How long somebody is known who has signed in.
 const PASS_S: u64 = 12 * 60 * 60;
 /// How long nodes may take to carry out an order.
@@ -189,15 +187,19 @@ impl Handler for AdminUi {
     }
 
     fn accepts(&self, namespace: &str) -> bool {
-        namespace == NAMESPACE || self.others.accepts(namespace)
+        namespace == ADMIN_UI_NAMESPACE || self.others.accepts(namespace)
     }
 
     fn admit(&self, client: &Handshake<'_>) -> Admission {
-        if client.namespace == NAMESPACE { self.identity(client.auth).into() } else { self.others.admit(client) }
+        if client.namespace == ADMIN_UI_NAMESPACE {
+            self.identity(client.auth).into()
+        } else {
+            self.others.admit(client)
+        }
     }
 
     fn on_connect(&self, socket: &mut Socket<'_>, auth: Option<&str>) {
-        if socket.namespace() == NAMESPACE {
+        if socket.namespace() == ADMIN_UI_NAMESPACE {
             self.welcome(socket);
         } else {
             self.others.on_connect(socket, auth);
@@ -205,7 +207,7 @@ impl Handler for AdminUi {
     }
 
     fn on_event(&self, socket: &mut Socket<'_>, event: &Event<'_>, ack: Option<Ack>) -> Handled {
-        if socket.namespace() == NAMESPACE {
+        if socket.namespace() == ADMIN_UI_NAMESPACE {
             self.obey(socket, event, ack)
         } else {
             self.others.on_event(socket, event, ack)
@@ -225,7 +227,7 @@ impl Handler for AdminUi {
     }
 
     fn on_disconnect(&self, socket: &mut Socket<'_>, why: Departure) {
-        if socket.namespace() != NAMESPACE {
+        if socket.namespace() != ADMIN_UI_NAMESPACE {
             self.others.on_disconnect(socket, why);
         }
     }

@@ -14,7 +14,6 @@ mod actions;
 pub(crate) mod backup_node;
 mod breaker;
 mod budget;
-mod call;
 mod client;
 mod failure;
 mod reply;
@@ -24,15 +23,11 @@ mod webhooks;
 
 use std::sync::{Arc, Mutex, PoisonError};
 
-pub(crate) use self::{
-    call::Call,
-    failure::Failure,
-    reply::Answer,
-    webhooks::{Event, Webhooks},
-};
+pub(crate) use self::{failure::Failure, reply::Answer, webhooks::Webhooks};
 use crate::{
     config::{Config, Words},
     metrics::{Hook, HookResult, Label, Metrics},
+    shard::export::Call,
     util::{
         clock,
         http_client::{Client, Limits},

@@ -9,13 +9,16 @@ use serde_json::{Map, Value, value::RawValue};
 
 use crate::{
     extensions::{
-        backend::{Answer, Backend, Call, Failure},
+        backend::{Answer, Backend, Failure},
         builtin::REFRESH,
     },
     metrics::Hook,
-    shard::handler::{
-        Ack, Admission, Decision, Departure, Event, Greeting, Handled, Handler, Handshake, Later, Layer, Message, Node,
-        Publish, Socket,
+    shard::{
+        export::Call,
+        handler::{
+            Ack, Admission, Decision, Departure, Event, Greeting, Handled, Handler, Handshake, Later, Layer, Message,
+            Node, Publish, Socket,
+        },
     },
     state::settings::Live,
     util::envelope,

@@ -33,6 +33,7 @@ use crate::{
     metrics::{BridgeDrop, Direction},
     shard::{
         context::Context,
+        export::Outward,
         handler::{self, Code, Refused},
     },
     util::{
@@ -60,7 +61,6 @@ mod subscriber;
 
 use channels::Channels;
 use connection::{Link, LinkError};
-pub(crate) use outbound::Outward;
 use outbox::Outbox;
 
 /// Pauses between attempts to connect: the first, and the longest.
@@ -174,11 +174,6 @@ pub(crate) fn probe(settings: &Redis) -> Option<Result<(), LinkError>> {
     };
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
     Some(runtime.map_err(LinkError::Io).and_then(|runtime| runtime.block_on(asked)))
-}
-
-/// Bytes of messages that may wait for Redis: 16 MiB, or a few of the largest messages.
-pub(crate) fn queue_bytes_max(max_payload: usize) -> usize {
-    (16 * 1024 * 1024).max(4 * max_payload)
 }
 
 impl Bridge {

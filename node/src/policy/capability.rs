@@ -5,11 +5,11 @@
 
 use serde::Deserialize;
 
-use super::{
-    Action, USER_ROOM,
-    pattern::{Fit, Pattern},
+use super::{Action, USER_ROOM};
+use crate::{
+    config::pattern::{Fit, Pattern},
+    util::envelope::Name,
 };
-use crate::util::envelope::Name;
 
 /// Rooms, and what may be done in them.
 #[derive(Debug, Deserialize)]

@@ -1,62 +1,11 @@
-//! Finds the `[[namespace]]` that applies to a name, and bounds how many namespaces a `*` pattern creates.
-//!
-//! Invariants:
-//! - An exact name wins over every pattern, and a more specific pattern over a less specific one. The order in the file
-//!   never counts, so reordering it moves no namespace to other rules.
-//! - A pattern matches only names that a client can send and a room key can hold, and never the Admin UI's namespace.
+//! Bounds how many namespaces a `*` pattern creates.
 
 use std::{
-    cmp::Reverse,
     collections::{BTreeMap, HashMap},
     sync::{Arc, Mutex, MutexGuard, PoisonError},
 };
 
-use super::pattern::Pattern;
-use crate::{
-    config::{Config, Namespace},
-    extensions::admin_ui,
-};
-
-/// One `T` for each `[[namespace]]`.
-#[derive(Debug)]
-pub(super) struct Namespaces<T> {
-    exact: HashMap<String, T>,
-    /// The most specific first.
-    patterns: Vec<(Pattern, T)>,
-    name_bytes_max: usize,
-    has_admin_ui: bool,
-}
-
-impl<T> Namespaces<T> {
-    pub(super) fn new(config: &Config, compile: impl Fn(&Namespace) -> T) -> Namespaces<T> {
-        let (mut patterns, exact): (Vec<_>, Vec<_>) = config.namespaces.iter().partition(|entry| entry.is_pattern());
-        patterns.sort_by_cached_key(|entry| (Reverse(Pattern::new(&entry.name).rank()), entry.name.clone()));
-        Namespaces {
-            exact: exact.into_iter().map(|entry| (entry.name.clone(), compile(entry))).collect(),
-            patterns: patterns.into_iter().map(|entry| (Pattern::new(&entry.name), compile(entry))).collect(),
-            name_bytes_max: config.limits.name_bytes,
-            has_admin_ui: config.admin.ui,
-        }
-    }
-
-    /// The entry that applies to this name.
-    pub(super) fn get(&self, name: &str) -> Option<&T> {
-        self.exact.get(name).or_else(|| self.by_pattern(name))
-    }
-
-    /// The most specific pattern that matches, even if an exact entry wins over it.
-    pub(super) fn by_pattern(&self, name: &str) -> Option<&T> {
-        if name.len() > self.name_bytes_max || (self.has_admin_ui && name == admin_ui::NAMESPACE) {
-            return None;
-        }
-        let (_, entry) = self.patterns.iter().find(|(pattern, _)| pattern.speaks_of(name))?;
-        (!name.contains(|c: char| c.is_control() || matches!(c, ',' | '?' | '#'))).then_some(entry)
-    }
-
-    pub(super) fn values(&self) -> impl Iterator<Item = &T> {
-        self.exact.values().chain(self.patterns.iter().map(|(_, entry)| entry))
-    }
-}
+use crate::config::Namespace;
 
 /// The namespaces that exist through a pattern and have sockets on this node. Clones share one count.
 #[derive(Clone, Debug, Default)]

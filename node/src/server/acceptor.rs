@@ -11,6 +11,7 @@ use std::{
     net::IpAddr,
     os::fd::AsRawFd,
     rc::Rc,
+    sync::Arc,
     time::{Duration, Instant},
 };
 
@@ -23,7 +24,7 @@ use tokio::{
 };
 use tokio_rustls::{TlsAcceptor, server::TlsStream};
 
-use super::{RETRY_AFTER, remote_addr::Guest, serve};
+use super::{ClientPort, RETRY_AFTER, remote_addr::Guest, serve};
 use crate::{
     metrics::RejectReason,
     server::tls::Tls,
@@ -51,8 +52,8 @@ const REFUSALS_MAX: usize = 128;
 const REFUSAL_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// What is under way at one shard's door.
-#[derive(Debug)]
 struct Door {
+    port: Arc<ClientPort>,
     handshakes: Cell<usize>,
     refusals: Cell<usize>,
     /// Descriptors from this one on are not for clients. The kernel gives the lowest that is free.
@@ -62,10 +63,10 @@ struct Door {
 }
 
 impl Door {
-    fn new() -> Door {
+    fn new(port: Arc<ClientPort>) -> Door {
         let limit = rlimit::Resource::NOFILE.get_soft().unwrap_or(u64::MAX);
         let reserve = limit - (limit / RESERVE_SHARE).min(RESERVE_MAX);
-        Door { handshakes: Cell::new(0), refusals: Cell::new(0), reserve, said: Cell::new(None) }
+        Door { port, handshakes: Cell::new(0), refusals: Cell::new(0), reserve, said: Cell::new(None) }
     }
 
     fn say(&self, why: &str, now: Instant) {
@@ -97,8 +98,8 @@ impl Drop for Counted<'_> {
 
 /// Accepts until the shard ends. A node that stops lets sockets in: sessions that it still has, or carries, need them, and
 /// whoever wants a new one is told why not.
-pub(crate) async fn accept(shard: Rc<Shard>, listener: TcpListener) {
-    let door = Rc::new(Door::new());
+pub(crate) async fn accept(shard: Rc<Shard>, port: Arc<ClientPort>, listener: TcpListener) {
+    let door = Rc::new(Door::new(port));
     loop {
         let accepted = tokio::select! {
             () = shard.ending() => return,
@@ -122,7 +123,7 @@ fn welcome(shard: &Rc<Shard>, door: &Rc<Door>, tcp: TcpStream, peer: IpAddr) {
     if u64::try_from(tcp.as_raw_fd()).is_ok_and(|descriptor| descriptor >= door.reserve) {
         shard.context().metrics.rejected.of(RejectReason::Descriptors).inc();
         door.say("the rest is for the node itself", clock::now());
-        return shard.spawn(async move { refuse(&at, &door, TOLD_MAX, tcp, NoPlace::Descriptors).await });
+        return shard.spawn(async move { refuse(&door, TOLD_MAX, tcp, NoPlace::Descriptors).await });
     }
     let Some((tcp, visitor)) = receive(shard, &door, tcp, peer) else { return };
     if !shard.context().settings().config.server.proxy_protocol {
@@ -144,12 +145,12 @@ fn welcome(shard: &Rc<Shard>, door: &Rc<Door>, tcp: TcpStream, peer: IpAddr) {
 
 /// Takes a place for a socket; without one it is sent away.
 fn receive(shard: &Rc<Shard>, door: &Rc<Door>, tcp: TcpStream, address: IpAddr) -> Option<(TcpStream, Visitor)> {
-    match shard.context().receive(address, clock::now()) {
+    match shard.context().permits.receive(address, clock::now()) {
         Ok(visitor) => Some((tcp, visitor)),
         Err(why) => {
             shard.context().metrics.rejected.of(why.reason()).inc();
-            let (at, door) = (shard.clone(), door.clone());
-            shard.spawn(async move { refuse(&at, &door, REFUSALS_MAX, tcp, why).await });
+            let door = door.clone();
+            shard.spawn(async move { refuse(&door, REFUSALS_MAX, tcp, why).await });
             None
         }
     }
@@ -167,7 +168,7 @@ async fn introduce(shard: &Shard, door: &Door, mut tcp: TcpStream, peer: IpAddr)
     };
     shard.context().metrics.rejected.of(RejectReason::ProxyProtocol).inc();
     tracing::debug!(%why, "a connection was refused");
-    if shard.context().tls.is_none() {
+    if door.port.tls.is_none() {
         tell(door, tcp, (400, &format!("{why}\n"))).await;
     }
     None
@@ -176,17 +177,17 @@ async fn introduce(shard: &Shard, door: &Door, mut tcp: TcpStream, peer: IpAddr)
 /// Serves a socket until it ends, or is a WebSocket.
 fn host(shard: &Rc<Shard>, door: &Rc<Door>, tcp: TcpStream, address: IpAddr, visitor: Visitor) {
     let (at, door) = (shard.clone(), door.clone());
-    if shard.context().tls.is_none() {
+    if door.port.tls.is_none() {
         return shard.spawn(async move {
             let waited = first_bytes(&at, &tcp).await;
-            Box::pin(serve(at, tcp, Guest { address, secure: false }, waited)).await;
+            Box::pin(serve(at, &door.port, tcp, Guest { address, secure: false }, waited)).await;
             drop(visitor);
         });
     }
     shard.spawn(async move {
-        let Some(tls) = &at.context().tls else { return };
+        let Some(tls) = &door.port.tls else { return };
         if let Some(stream) = shake_hands(&at, &door, tls, tcp).await {
-            serve(at.clone(), stream, Guest { address, secure: true }, Duration::ZERO).await;
+            serve(at.clone(), &door.port, stream, Guest { address, secure: true }, Duration::ZERO).await;
         }
         drop(visitor);
     });
@@ -243,8 +244,8 @@ async fn shake_hands(shard: &Shard, door: &Door, tls: &Tls, tcp: TcpStream) -> O
 }
 
 /// Sends somebody away, and says why unless `max` others are being told or the port is for TLS, where that costs a handshake.
-async fn refuse(shard: &Shard, door: &Door, max: usize, tcp: TcpStream, why: NoPlace) {
-    if shard.context().tls.is_none() && door.refusals.get() < max {
+async fn refuse(door: &Door, max: usize, tcp: TcpStream, why: NoPlace) {
+    if door.port.tls.is_none() && door.refusals.get() < max {
         tell(door, tcp, why.answer()).await;
     }
 }

@@ -14,65 +14,7 @@ pub(crate) mod edge;
 pub(crate) mod owner;
 mod relay;
 
-use std::{
-    sync::atomic::{AtomicUsize, Ordering},
-    time::Duration,
-};
-
-use mesh::{Pipe, wire::forward::What};
-use protocol::sid::Sid;
+use std::time::Duration;
 
 /// How long the other node may take for what it can do at once. One that is dead and not known as such is given up then.
 const PATIENCE: Duration = Duration::from_secs(5);
-
-/// What this node carries for sessions of other nodes now.
-#[derive(Debug, Default)]
-pub(crate) struct Carried {
-    websockets: AtomicUsize,
-    requests: AtomicUsize,
-}
-
-/// One thing that is carried, for as long as it lives.
-pub(crate) struct Carrying<'a>(&'a AtomicUsize);
-
-impl<'a> Carrying<'a> {
-    fn one_of(all: &'a AtomicUsize) -> Carrying<'a> {
-        all.fetch_add(1, Ordering::Relaxed);
-        Carrying(all)
-    }
-}
-
-impl Drop for Carrying<'_> {
-    fn drop(&mut self) {
-        self.0.fetch_sub(1, Ordering::Relaxed);
-    }
-}
-
-impl Carried {
-    /// WebSockets.
-    pub(crate) fn websockets(&self) -> usize {
-        self.websockets.load(Ordering::Relaxed)
-    }
-
-    /// Polls and POSTs.
-    pub(crate) fn requests(&self) -> usize {
-        self.requests.load(Ordering::Relaxed)
-    }
-
-    fn websocket(&self) -> Carrying<'_> {
-        Carrying::one_of(&self.websockets)
-    }
-
-    fn request(&self) -> Carrying<'_> {
-        Carrying::one_of(&self.requests)
-    }
-}
-
-/// A client's wish that an edge brought.
-#[derive(Debug)]
-pub(crate) struct Forwarded {
-    pub(crate) what: What,
-    /// A session of this life of this node, by its id.
-    pub(crate) sid: Sid,
-    pub(crate) pipe: Box<Pipe>,
-}

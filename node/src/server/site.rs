@@ -7,8 +7,11 @@ use bytes::Bytes;
 use http::{HeaderValue, Method, Request, Response, StatusCode, header};
 use http_body_util::Full;
 
-use super::Query;
-use crate::{server::transport::Body, shard::context::Context};
+use crate::{
+    server::{assets::Assets, transport::Body},
+    state::NodeState,
+    util::query::Query,
+};
 
 /// Whether a request's path is the configured one. Clients and proxies add or remove trailing slashes.
 pub(super) fn is_same_path(requested: &str, configured: &str) -> bool {
@@ -16,7 +19,7 @@ pub(super) fn is_same_path(requested: &str, configured: &str) -> bool {
 }
 
 /// The response if the request is for the health check or a file.
-pub(super) fn respond<B>(context: &Context, request: &Request<B>) -> Option<Response<Body>> {
+pub(super) fn respond<B>(context: &NodeState, assets: &Assets, request: &Request<B>) -> Option<Response<Body>> {
     if !matches!(*request.method(), Method::GET | Method::HEAD) {
         return None;
     }
@@ -29,11 +32,11 @@ pub(super) fn respond<B>(context: &Context, request: &Request<B>) -> Option<Resp
     if settings.config.server.health_path.as_deref().is_some_and(|health| is_same_path(path, health)) {
         return Some(readiness(context));
     }
-    context.assets.respond(path, request.headers()).map(|asset| asset.map(Full::new))
+    assets.respond(path, request.headers()).map(|asset| asset.map(Full::new))
 }
 
 /// The response of `/readyz` without the reasons for failed checks, which can name files and internal hosts.
-fn readiness(context: &Context) -> Response<Body> {
+fn readiness(context: &NodeState) -> Response<Body> {
     let mut report = context.health.ready();
     for check in &mut report.checks {
         check.why = None;

@@ -21,15 +21,11 @@ use smallvec::SmallVec;
 use tokio::sync::oneshot;
 
 use crate::{
-    server::transport::PollReply,
     shard::{
-        handler::{Headers, Identity},
-        outbox::behind_max,
-        recovery::Session,
-        room::RoomId,
-        ws_writer::Wire,
+        client_limiter::Conduct, handler::Identity, outbox::behind_max, poll_reply::PollReply, recovery::Session,
+        room::RoomId, ws_writer::Wire,
     },
-    state::{admission::Place, client_limits::Conduct},
+    state::{admission::Place, auth::handshake::Headers},
     util::conn_key::ConnKey,
 };
 

@@ -12,6 +12,7 @@ use crate::{
     metrics::{DropReason, Label as _, Metrics, PacketType, Path, RejectReason, Sent, Source},
     util::clock,
 };
+use mesh::wire::message::DecodeError;
 
 /// See the module.
 #[derive(Debug, Default)]
@@ -110,5 +111,16 @@ impl Tally {
         for reason in turn.dropped {
             metrics.dropped.of(reason).inc();
         }
+    }
+}
+
+/// Counts a frame of a peer that cannot be read: one of a later version is skipped, any other is dropped. A peer could send
+/// many: they are counted, and only those who ask for it are told of each.
+pub(crate) fn note_dropped(metrics: &Metrics, from: mesh::NodeId, error: &DecodeError) {
+    tracing::debug!(%from, %error, "dropped a frame of a peer");
+    if error.is_newer() {
+        metrics.mesh_skipped.inc();
+    } else {
+        metrics.dropped.of(DropReason::Mesh).inc();
     }
 }

@@ -30,13 +30,13 @@ use slab::Slab;
 use tokio::sync::oneshot;
 
 use crate::{
-    extensions::redis::Outward,
-    server::forward::Forwarded,
     shard::{
         commands::Order,
         connection::Connections,
         context::Context,
         counters::Tally,
+        export::Outward,
+        forwarded::Forwarded,
         handler::{Refused, Then},
         message::Message,
         outbox::behind_max,

@@ -18,9 +18,7 @@ mod deferred;
 mod emitter;
 mod errors;
 mod event;
-mod handshake;
 mod history;
-mod identity;
 mod listener;
 mod node;
 mod outcome;
@@ -37,19 +35,15 @@ pub(crate) use self::{
     audience::{Audience, text},
     broadcast::ID_BYTES_MAX,
     deferred::Word,
-    handshake::{ENGINE_PARAMETERS, Headers, SavedHandshake},
-    identity::Grant,
     outcome::{Joined, Outcome, Shows, Then},
 };
 pub use self::{
     broadcast::Broadcast,
     deferred::Later,
     emitter::Speech,
-    errors::{Code, Refused, SayError},
+    errors::SayError,
     event::{Ack, Event, Publish, ReadError},
-    handshake::Handshake,
     history::{Join, Page},
-    identity::{INFO_BYTES_MAX, Identity},
     listener::{Heard, Listener},
     node::{CallError, Node},
     outcome::{Asked, History, Item, Present, Published},
@@ -58,6 +52,11 @@ pub use self::{
     sockets::{ConnectionInfo, Listing, Reached, RoomList, SocketInfo, Sockets},
 };
 pub use crate::shard::gateway::{Answers, AskError};
+pub use crate::state::auth::{
+    handshake::Handshake,
+    identity::{INFO_BYTES_MAX, Identity},
+};
+pub use crate::state::refusal::{Code, Refused};
 
 /// What an embedding program does. Everything has a default, and the defaults together are a node without a program:
 /// every namespace is open to everybody, and of the events only the built-in ones are handled.

@@ -17,11 +17,12 @@ use protocol::{engine::session::CloseReason, sid::Sid, socketio::Args};
 use tokio::sync::oneshot;
 
 use crate::{
-    server::{forward::Forwarded, transport::PollReply},
     shard::{
         commands::Order,
+        forwarded::Forwarded,
         gateway::{Errand, Report, Shed, Speaker, Survey},
         handler::Ack,
+        poll_reply::PollReply,
         tcp::Detached,
     },
     util::mailbox::Weigh,

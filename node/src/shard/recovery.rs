@@ -16,28 +16,20 @@ use mesh::room::RoomKey;
 use serde::Deserialize;
 
 pub(crate) use decide::{Plan, Seen, choose, plan};
-pub(crate) use record::{Fence, Kind, RECORD_TTL, RECORDS_KEPT, Record, RecordedRoom};
+pub(crate) use record::{Fence, Kind, Record, RecordedRoom};
 pub(crate) use session::{Entered, Entrance, Phase, Return, Session};
 pub(crate) use token::{Positions, place};
 
-use crate::config::Recovery;
+pub(crate) use crate::policy::recovery::{MISSED_MAX, RECORDS_KEPT, is_record};
+use crate::{config::Recovery, policy::recovery::RECORDS};
 
 /// Rooms that a session can come back to; with more it does not come back.
 pub(crate) const ROOMS_MAX: usize = 32;
-/// Missed messages that are given at most to a session that comes back.
-pub(crate) const MISSED_MAX: u32 = 5_000;
-/// And bytes of them.
+/// Bytes of missed messages that a recovered session receives at most.
 pub(crate) const MISSED_BYTES_MAX: usize = 4 << 20;
 
-/// What the key of a record's room has in front of the session's private id: no client can say it.
-const RECORDS: char = '\u{2}';
 /// Bytes of a private id.
 const PID_BYTES: usize = 16;
-
-/// Whether a room holds the record of a session.
-pub(crate) fn is_record(room: &str) -> bool {
-    room.starts_with(RECORDS)
-}
 
 /// The room of a session's record.
 pub(crate) fn room_of(namespace: &str, pid: &str) -> RoomKey {

@@ -5,19 +5,24 @@
 
 use std::{
     net::IpAddr,
-    sync::{Arc, atomic::Ordering},
+    sync::{
+        Arc,
+        atomic::{AtomicUsize, Ordering},
+    },
     time::Instant,
 };
 
-use http::Request;
+use http::{HeaderName, Request};
 use protocol::engine::Revision;
 
 use crate::{
     metrics::RejectReason,
-    server::Query,
-    shard::{context::Context, handler::Headers},
-    state::ip_limits::{Client, Excess, Kind},
-    util::pressure::Level,
+    state::{
+        auth::handshake::Headers,
+        ip_limits::{Addresses, Client, Excess, Kind},
+        settings::Live,
+    },
+    util::query::Query,
 };
 
 /// What clients of an address are told that is refused for a while.
@@ -25,7 +30,7 @@ pub(crate) const BARRED: &str = "clients of your address were refused too often;
 
 /// The place of one session.
 pub(crate) struct Place {
-    context: Arc<Context>,
+    permits: Arc<Permits>,
     client: Option<Client>,
     /// The fingerprint of the credentials that its first request may have carried.
     credentials: u64,
@@ -46,7 +51,7 @@ pub(crate) struct Newcomer {
 
 /// A socket that is no WebSocket, or not yet.
 pub(crate) struct Visitor {
-    context: Arc<Context>,
+    permits: Arc<Permits>,
     client: Option<Client>,
 }
 
@@ -93,23 +98,43 @@ impl NoPlace {
     }
 }
 
-impl Context {
+/// Counts the sessions and HTTP connections of the node, in total and by client address, and issues a permit for each.
+pub(crate) struct Permits {
+    live: Live,
+    addresses: Addresses,
+    /// Open connections of all shards, the ones being opened included.
+    connections: AtomicUsize,
+    /// The headers of a connection's first request that are kept for the handler.
+    headers: Vec<HeaderName>,
+}
+
+impl Permits {
+    /// Starts without connections. Each session keeps the values of `headers` from its first request.
+    pub(crate) fn new(live: Live, headers: Vec<HeaderName>) -> Arc<Permits> {
+        let addresses = Addresses::new(&live.load().config.limits);
+        Arc::new(Permits { live, addresses, connections: AtomicUsize::new(0), headers })
+    }
+
+    /// Open connections of all shards.
+    pub(crate) fn open_connections(&self) -> usize {
+        self.connections.load(Ordering::Relaxed)
+    }
+
+    /// The limits per client address.
+    pub(crate) fn addresses(&self) -> &Addresses {
+        &self.addresses
+    }
+
     /// Takes a place for one more session of a client.
-    pub(crate) fn admit<T>(
-        self: &Arc<Context>,
+    pub(super) fn admit<T>(
+        self: &Arc<Permits>,
         address: IpAddr,
         request: &Request<T>,
         now: Instant,
     ) -> Result<Newcomer, NoPlace> {
-        if self.stop_accepting.is_cancelled() {
-            return Err(NoPlace::Stopping);
-        }
-        if self.pressure.level() >= Level::Newcomers {
-            return Err(NoPlace::Memory);
-        }
         let before = self.connections.fetch_add(1, Ordering::Relaxed);
-        let mut place = Place { context: self.clone(), client: None, credentials: 0 };
-        if before >= self.settings().config.limits.connections {
+        let mut place = Place { permits: self.clone(), client: None, credentials: 0 };
+        if before >= self.live.load().config.limits.connections {
             return Err(NoPlace::Full);
         }
         place.client = self.addresses.enter(address, Kind::Session, now).map_err(NoPlace::Address)?;
@@ -134,13 +159,13 @@ impl Context {
     }
 
     /// Lets a socket in. Of a trusted proxy there may be any number: its clients are told apart by what it says of them.
-    pub(crate) fn receive(self: &Arc<Context>, address: IpAddr, now: Instant) -> Result<Visitor, NoPlace> {
-        let client = if self.settings().config.server.trusted_proxies.contains(address) {
+    pub(crate) fn receive(self: &Arc<Permits>, address: IpAddr, now: Instant) -> Result<Visitor, NoPlace> {
+        let client = if self.live.load().config.server.trusted_proxies.contains(address) {
             None
         } else {
             self.addresses.enter(address, Kind::Socket, now).map_err(NoPlace::Address)?
         };
-        Ok(Visitor { context: self.clone(), client })
+        Ok(Visitor { permits: self.clone(), client })
     }
 }
 
@@ -154,21 +179,21 @@ impl Place {
     /// Its client was refused with this `auth` object.
     pub(crate) fn fail(&self, auth: Option<&str>, now: Instant) {
         if let Some(client) = self.client {
-            self.context.addresses.fail(client, (self.credentials, auth), now);
+            self.permits.addresses.fail(client, (self.credentials, auth), now);
         }
     }
 
     /// Whether clients of its address were not admitted too often.
     pub(crate) fn is_barred(&self, now: Instant) -> bool {
-        self.client.is_some_and(|client| self.context.addresses.is_barred(client, now))
+        self.client.is_some_and(|client| self.permits.addresses.is_barred(client, now))
     }
 }
 
 impl Drop for Place {
     fn drop(&mut self) {
-        self.context.connections.fetch_sub(1, Ordering::Relaxed);
+        self.permits.connections.fetch_sub(1, Ordering::Relaxed);
         if let Some(client) = self.client {
-            self.context.addresses.leave(client, Kind::Session);
+            self.permits.addresses.leave(client, Kind::Session);
         }
     }
 }
@@ -176,7 +201,7 @@ impl Drop for Place {
 impl Drop for Visitor {
     fn drop(&mut self) {
         if let Some(client) = self.client {
-            self.context.addresses.leave(client, Kind::Socket);
+            self.permits.addresses.leave(client, Kind::Socket);
         }
     }
 }

@@ -8,6 +8,9 @@
 //! - a token is in no log and in no answer;
 //! - whoever is refused is told by the first words whether a token is missing, expired or revoked, or invalid, and why.
 
+pub(crate) mod handshake;
+pub(crate) mod identity;
+
 use std::{
     borrow::Cow,
     sync::{
@@ -20,14 +23,20 @@ use arc_swap::ArcSwap;
 use http::{HeaderName, header};
 
 use crate::{
-    config::{Algorithm, Auth, Config, Jwt, KeySet, StoreKind},
+    config::{
+        Algorithm, Auth, Config, Jwt, KeySet, StoreKind,
+        token_keys::{Found, Keys, Unverified},
+    },
     metrics::{Hook, Metrics, TokenResult},
     policy::Capability,
-    shard::{
-        context::Context,
-        handler::{Code, Grant, Handshake, Identity, Refused, SavedHandshake},
+    state::{
+        auth::{
+            handshake::{Handshake, SavedHandshake},
+            identity::{Grant, Identity},
+        },
+        refusal::{Code, Refused},
+        replicated_set,
     },
-    state::replicated_set,
     util::{clock, file_watch, names::Names},
 };
 
@@ -35,19 +44,14 @@ mod claims;
 mod credentials;
 pub(crate) mod issuer;
 mod jws;
-mod keys;
-mod public_key;
 mod revoked;
 #[cfg(test)]
 mod tests;
 
-pub(crate) use crate::cluster::auth_admin::Desk;
 pub(crate) use claims::{Claims, LEEWAY, MILLISECONDS};
 pub(crate) use credentials::bare;
 use issuer::Issuer;
 pub(crate) use jws::{seal, unproven};
-use keys::Found;
-pub(crate) use keys::Keys;
 pub(crate) use revoked::{Entry, Revoked, Span, Whose};
 
 /// Authenticates clients by their tokens.
@@ -137,6 +141,16 @@ impl BadToken {
     }
 }
 
+impl From<Unverified> for BadToken {
+    fn from(why: Unverified) -> BadToken {
+        match why {
+            Unverified::NoKeys => BadToken::NoKeys,
+            Unverified::UnknownKey => BadToken::UnknownKey,
+            Unverified::Signature => BadToken::Signature,
+        }
+    }
+}
+
 impl From<BadToken> for Refused {
     fn from(why: BadToken) -> Refused {
         let code = if why == BadToken::NoKeys { Code::BackendError } else { Code::Unauthorized };
@@ -159,7 +173,7 @@ impl Gate {
         };
         let keeps = keys.is_some() && config.store.kind == StoreKind::Sled;
         let mut revoked = Revoked::default();
-        for entry in keeps.then(|| replicated_set::read::<Revoked>(&config.store.dir)).into_iter().flatten() {
+        for entry in keeps.then(|| replicated_set::read(&config.store.dir, Revoked::KIND)).into_iter().flatten() {
             revoked.add(entry);
         }
         let (revoked, rooms_max) = (RwLock::new(revoked), config.limits.rooms_per_socket.into());
@@ -320,14 +334,13 @@ pub(crate) fn judge(token: &str, keys: &Keys, wanted: &Jwt, now_ms: u64) -> Resu
 }
 
 /// Keeps the keys those of the files, or of the issuer, for as long as the node lives.
-pub(crate) async fn watch(context: &Context) {
-    let gate = &context.gate;
+pub(crate) async fn watch(gate: &Gate) {
     if let Some(issuer) = &gate.issuer {
-        return issuer::follow(context, issuer).await;
+        return issuer::follow(gate, issuer).await;
     }
     if !gate.takes_tokens() {
         return std::future::pending().await;
     }
     let look = async || Ok(gate.take_keys(Keys::reread(&gate.auth.load().jwt)?));
-    file_watch::watch("the keys of tokens", &context.metrics.token_key_reloads, look).await;
+    file_watch::watch("the keys of tokens", &gate.metrics.token_key_reloads, look).await;
 }

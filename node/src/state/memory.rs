@@ -10,7 +10,7 @@ use tokio::time::sleep;
 
 use crate::{
     config::{Config, Size},
-    shard::context::Context,
+    state::NodeState,
     util::pressure::{self, Level},
 };
 
@@ -27,7 +27,7 @@ const GROUPS: &str = "/sys/fs/cgroup";
 const UNLIMITED: u64 = 1 << 60;
 
 /// Looks after the level of memory pressure, for as long as the node lives.
-pub(crate) async fn watch(context: &Context) {
+pub(crate) async fn watch(context: &NodeState) {
     let usual = usual();
     let mut before = Level::Calm;
     loop {

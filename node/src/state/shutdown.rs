@@ -5,12 +5,15 @@
 
 use std::sync::{
     Mutex, PoisonError,
-    atomic::{AtomicUsize, Ordering},
+    atomic::{AtomicBool, AtomicUsize, Ordering},
 };
 
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
 use tokio::sync::watch;
+use tokio_util::sync::CancellationToken;
 
-use crate::api::DrainReport;
+use super::forwarding::Carried;
 
 /// How a stop is to go.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
@@ -37,6 +40,53 @@ impl Urgency {
     }
 }
 
+/// How far a stop is.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "snake_case")]
+pub enum DrainState {
+    /// There is none.
+    #[default]
+    Serving,
+    /// Nobody is sent here any more who asks for readiness.
+    Announced,
+    /// New sessions are refused, connections told to leave.
+    Closing,
+    /// Other nodes take over slots.
+    HandingOver,
+    /// The store is written.
+    Storing,
+}
+
+impl DrainState {
+    /// The word in JSON and in logs.
+    pub fn as_str(self) -> &'static str {
+        match self {
+            DrainState::Serving => "serving",
+            DrainState::Announced => "announced",
+            DrainState::Closing => "closing",
+            DrainState::HandingOver => "handing_over",
+            DrainState::Storing => "storing",
+        }
+    }
+}
+
+/// A stop, as of at most a second ago.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct DrainReport {
+    /// How far it is.
+    pub state: DrainState,
+    /// Connections when it began.
+    pub total: u64,
+    /// Connections that are left.
+    pub remaining: u64,
+    /// Those that were told to leave in the last second.
+    pub rate: u64,
+    /// Milliseconds until the last one is told.
+    pub eta_ms: u64,
+    /// Slots that no other node has yet; `None` if they were not counted.
+    pub slots: Option<u32>,
+}
+
 /// See the module.
 #[derive(Debug, Default)]
 pub(crate) struct Departure {
@@ -44,6 +94,9 @@ pub(crate) struct Departure {
     /// Connections that were told to leave.
     told: AtomicUsize,
     report: Mutex<DrainReport>,
+    refuses_sessions: AtomicBool,
+    last_call: CancellationToken,
+    carried: Carried,
 }
 
 impl Departure {
@@ -77,6 +130,26 @@ impl Departure {
     pub(crate) async fn reaches(&self, urgency: Urgency) {
         // The sender lives as long as `self`.
         let _ = self.urgency.subscribe().wait_for(|now| *now >= urgency).await;
+    }
+
+    /// Refuses new sessions from now on.
+    pub(crate) fn stop_accepting(&self) {
+        self.refuses_sessions.store(true, Ordering::Release);
+    }
+
+    /// Whether new sessions are accepted.
+    pub(crate) fn is_accepting(&self) -> bool {
+        !self.refuses_sessions.load(Ordering::Acquire)
+    }
+
+    /// Cancelled when what is carried for other nodes has to come to its end.
+    pub(crate) fn last_call(&self) -> &CancellationToken {
+        &self.last_call
+    }
+
+    /// The forwarded requests and WebSockets in progress.
+    pub(crate) fn carried(&self) -> &Carried {
+        &self.carried
     }
 
     /// So many more connections were told to leave.

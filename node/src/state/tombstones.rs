@@ -12,12 +12,9 @@ use mesh::{
 };
 use xxhash_rust::xxh3::xxh3_64;
 
-use crate::{
-    shard::context::Context,
-    state::{
-        replicated_set::{self, Facts},
-        settings::Live,
-    },
+use crate::state::{
+    replicated_set::{self, Facts},
+    settings::Live,
 };
 
 /// Bytes of names that are remembered. A request and its answer between nodes hold all of them.
@@ -34,7 +31,7 @@ impl Forgotten {
     /// What a data directory knows.
     pub(crate) fn read(directory: &Path) -> Forgotten {
         let forgotten = Forgotten::default();
-        forgotten.add(&replicated_set::read::<Forgotten>(directory));
+        forgotten.add(&replicated_set::read(directory, Forgotten::KIND));
         forgotten
     }
 
@@ -91,12 +88,12 @@ impl Facts for Forgotten {
 
     const KIND: &'static str = "forgotten";
 
-    fn learn(context: &Context, facts: Vec<Fact>) -> bool {
-        facts.is_empty() || context.forgotten.add(&facts)
+    fn learn(&self, facts: Vec<Fact>) -> bool {
+        facts.is_empty() || self.add(&facts)
     }
 
-    fn all(context: &Context) -> Vec<Fact> {
-        context.forgotten.all_rooms()
+    fn all(&self) -> Vec<Fact> {
+        self.all_rooms()
     }
 }
 

@@ -19,7 +19,6 @@ use protocol::{
 };
 use serde_json::{Value, json};
 
-use crate::shard::handler::Event;
 pub(crate) use inline::{from_text, to_text};
 pub(crate) use name::{EventName, Name};
 pub(crate) use placeholder::names_each_once;
@@ -30,6 +29,13 @@ pub(crate) const ATTACHMENTS_MAX: usize = 10;
 /// The arguments of an event, its name in front of them. `args` are an array.
 pub(crate) fn named<'a>(event: impl Into<EventName<'a>>, args: &Args) -> Args {
     Args { json: array(event.into(), args).concat().into(), attachments: args.attachments.clone() }
+}
+
+/// The arguments of an event without its name. The attachments are shared.
+pub(crate) fn without_name(all: &Args) -> Args {
+    // What was decoded is an array that starts with the name.
+    let args: Vec<&str> = all.elements().unwrap_or_default().iter().skip(1).map(|element| element.get()).collect();
+    Args { json: format!("[{}]", args.join(",")).into(), attachments: all.attachments.clone() }
 }
 
 /// The payload of a publish: the event as every member with JSON receives it, as WebSocket frames.
@@ -81,7 +87,7 @@ pub(crate) fn opened(frame: &Frame) -> Option<(String, Args)> {
 pub(crate) fn event_of(payload: &Bytes, namespace: &str) -> Option<(String, Args)> {
     let all = open(payload, namespace)?;
     let name = all.event_name().ok()?.into_owned();
-    let args = Event::new(Cow::Borrowed(&name), &all).args();
+    let args = without_name(&all);
     Some((name, args))
 }
 

@@ -13,8 +13,6 @@ use tokio::time::sleep;
 
 use crate::metrics::{By, ReloadResult};
 
-pub(crate) use crate::app::reload::{Configuration, SetFilter};
-
 /// How often files are looked at.
 pub(crate) const LOOK_EVERY: Duration = Duration::from_secs(2);
 /// Chains and sets of keys are small; whatever is longer is the wrong file.

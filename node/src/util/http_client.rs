@@ -29,7 +29,7 @@ use hyper_util::{
 };
 use tokio::{sync::Semaphore, time::timeout};
 
-use crate::{config::Url, util::clock};
+use crate::util::{clock, url::Url};
 use connect::{Connector, Opened};
 
 /// Many servers close a connection that was idle for five seconds, Node's among them: a request must not meet that moment.

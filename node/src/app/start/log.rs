@@ -13,8 +13,9 @@ use tracing_subscriber::{
 };
 
 use crate::{
+    app::reload::SetFilter,
     config::{Log, LogFormat},
-    util::{file_watch::SetFilter, terminal::needs_escape},
+    util::terminal::needs_escape,
 };
 
 /// Writes logs to standard error, for people on a terminal and for machines if asked.

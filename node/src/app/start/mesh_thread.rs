@@ -21,15 +21,15 @@ const BEAT: Duration = Duration::from_secs(1);
 
 /// The thread, bound and waiting for whom to tell.
 pub(super) struct MeshThread {
-    context: mpsc::Sender<Arc<Context>>,
+    context: mpsc::Sender<(Arc<Context>, Peers)>,
     thread: JoinHandle<anyhow::Result<()>>,
 }
 
 impl MeshThread {
     /// Lets it run for the node of `context`.
-    pub(super) fn run(self, context: Arc<Context>) -> JoinHandle<anyhow::Result<()>> {
+    pub(super) fn run(self, context: Arc<Context>, peers: Peers) -> JoinHandle<anyhow::Result<()>> {
         // If the thread is gone its error is found when it is joined.
-        let _ = self.context.send(context);
+        let _ = self.context.send((context, peers));
         self.thread
     }
 }
@@ -59,7 +59,7 @@ pub(super) fn bind(
             // Both ends live on the starting thread; if it is gone there is no node to run for.
             let _ = bound.send(driver.handle());
             match contexts.recv() {
-                Ok(context) => run(driver, context, end).await,
+                Ok((context, peers)) => run(driver, context, peers, end).await,
                 Err(_) => Ok(()),
             }
         })
@@ -76,16 +76,16 @@ pub(super) fn bind(
     }
 }
 
-async fn run(driver: Driver, context: Arc<Context>, end: CancellationToken) -> anyhow::Result<()> {
-    context.threads.join(context.mesh_thread());
+async fn run(driver: Driver, context: Arc<Context>, peers: Peers, end: CancellationToken) -> anyhow::Result<()> {
+    context.threads.join(context.threads.mesh());
     let beats = async {
         loop {
-            context.health.beat(context.mesh_thread(), clock::now());
+            context.health.beat(context.threads.mesh(), clock::now());
             sleep(BEAT).await;
         }
     };
     tokio::select! {
-        result = driver.run(Peers::new(context.clone()), end) => result.context("the mesh gave up"),
+        result = driver.run(peers, end) => result.context("the mesh gave up"),
         () = beats => Ok(()),
     }
 }

@@ -9,7 +9,11 @@ use std::time::Duration;
 
 use super::super::{http, resolve::resolve};
 use super::Finding;
-use crate::{config::Config, extensions::redis, server::tls::Pair, util::clock};
+use crate::{
+    config::Config,
+    extensions::redis,
+    util::{clock, tls_pair::Pair},
+};
 
 /// How long a seed may take to answer.
 const SEED_PATIENCE: Duration = Duration::from_secs(1);

@@ -5,7 +5,7 @@
 //! the order was made for another.
 
 use std::{
-    sync::{Mutex, PoisonError},
+    sync::{Arc, Mutex, PoisonError},
     time::Duration,
 };
 
@@ -48,103 +48,109 @@ struct State {
 }
 
 /// See the module.
-#[derive(Debug, Default)]
 pub(crate) struct Rebalancer {
+    context: Arc<Context>,
     state: Mutex<State>,
     ordered: Notify,
 }
 
 impl Rebalancer {
+    /// An idle rebalancer for the node of `context`.
+    pub(crate) fn new(context: Arc<Context>) -> Rebalancer {
+        Rebalancer { context, state: Mutex::default(), ordered: Notify::new() }
+    }
+
     fn with<T>(&self, look: impl FnOnce(&mut State) -> T) -> T {
         look(&mut self.state.lock().unwrap_or_else(PoisonError::into_inner))
     }
-}
 
-/// Does what a node asks for, itself or another; how it stands then.
-pub(crate) fn handle(context: &Context, balance: Balance) -> Moving {
-    let rebalancer = &context.rebalancer;
-    match balance {
-        Balance::Look => {}
-        Balance::Stop => rebalancer.with(|state| state.stop = true),
-        Balance::Begin { target, limit, over_ms } => {
-            let refusal = |why: &str| Moving { why: why.to_owned(), ..Moving::default() };
-            if context.departure.urgency() > Urgency::None {
-                return refusal("it is stopping");
-            }
-            let order = Order { target, limit, over: Duration::from_millis(over_ms.into()) };
-            let begun = rebalancer.with(|state| {
-                if state.moving.goes_on {
-                    return false;
+    /// Does what a node asks for, itself or another; how it stands then.
+    pub(crate) fn handle(&self, balance: Balance) -> Moving {
+        match balance {
+            Balance::Look => {}
+            Balance::Stop => self.with(|state| state.stop = true),
+            Balance::Begin { target, limit, over_ms } => {
+                let refusal = |why: &str| Moving { why: why.to_owned(), ..Moving::default() };
+                if self.context.departure.urgency() > Urgency::None {
+                    return refusal("it is stopping");
                 }
-                let moving = Moving { goes_on: true, limit, ..Moving::default() };
-                *state = State { order: Some(order), stop: false, moving };
-                true
-            });
-            if !begun {
-                return refusal("it moves connections already");
+                let order = Order { target, limit, over: Duration::from_millis(over_ms.into()) };
+                let begun = self.with(|state| {
+                    if state.moving.goes_on {
+                        return false;
+                    }
+                    let moving = Moving { goes_on: true, limit, ..Moving::default() };
+                    *state = State { order: Some(order), stop: false, moving };
+                    true
+                });
+                if !begun {
+                    return refusal("it moves connections already");
+                }
+                self.ordered.notify_one();
             }
-            rebalancer.ordered.notify_one();
+        }
+        self.with(|state| state.moving.clone())
+    }
+
+    /// Carries out one order after the other. Never returns.
+    pub(crate) async fn run(&self) {
+        let context = &*self.context;
+        loop {
+            self.ordered.notified().await;
+            let Some(order) = self.with(|state| state.order.take()) else { continue };
+            let connections = context.open_connections();
+            tracing::info!(connections, target = order.target, limit = order.limit, over = ?order.over, "rebalancing begins");
+            context.metrics.rebalancing.set(1);
+            let why = self.carry_out(order).await;
+            context.metrics.rebalancing.set(0);
+            let told = self.with(|state| {
+                (state.moving.goes_on, state.moving.why) = (false, why.to_owned());
+                state.moving.told
+            });
+            tracing::info!(why, told, connections = context.open_connections(), "rebalancing ended");
         }
     }
-    rebalancer.with(|state| state.moving.clone())
-}
 
-/// Carries out one order after the other. Never returns.
-pub(crate) async fn run(context: &Context) {
-    loop {
-        context.rebalancer.ordered.notified().await;
-        let Some(order) = context.rebalancer.with(|state| state.order.take()) else { continue };
-        let connections = context.open_connections();
-        tracing::info!(connections, target = order.target, limit = order.limit, over = ?order.over, "rebalancing begins");
-        context.metrics.rebalancing.set(1);
-        let why = carry_out(context, order).await;
-        context.metrics.rebalancing.set(0);
-        let told = context.rebalancer.with(|state| {
-            (state.moving.goes_on, state.moving.why) = (false, why.to_owned());
-            state.moving.told
-        });
-        tracing::info!(why, told, connections = context.open_connections(), "rebalancing ended");
-    }
-}
-
-/// Tells connections to leave until there is a reason not to; the reason.
-async fn carry_out(context: &Context, Order { target, limit, over }: Order) -> &'static str {
-    let (begun, members) = (Instant::now(), members(context));
-    let mut shedder = Shedder::new(context, CloseReason::Rebalanced).await;
-    let mut pace = Pace::new(usize::try_from(limit).unwrap_or(usize::MAX), over, clock::now());
-    let (mut told, mut said, mut even_since) = (0, Instant::now(), None);
-    loop {
-        let (now, open) = (Instant::now(), context.open_connections() as u64);
-        let above = open.saturating_sub(target);
-        even_since = if above == 0 { even_since.or(Some(now)) } else { None };
-        let stopped = context.rebalancer.with(|state| {
-            state.moving.told = told;
-            state.stop
-        });
-        if context.departure.urgency() > Urgency::None {
-            return "this node stops";
-        } else if stopped {
-            return "it was stopped";
-        } else if self::members(context) != members {
-            return "the cluster changed";
-        } else if told >= limit {
-            return "as many as were asked for were told to leave";
-        } else if even_since.is_some_and(|since| now >= since + RETURN) {
-            return "it has not too many any more";
-        } else if now >= begun + over + LONGER {
-            return "it took too long";
+    /// Tells connections to leave until there is a reason not to; the reason.
+    async fn carry_out(&self, Order { target, limit, over }: Order) -> &'static str {
+        let context = &*self.context;
+        let (begun, members) = (Instant::now(), members(context));
+        let mut shedder = Shedder::new(context, CloseReason::Rebalanced).await;
+        let mut pace = Pace::new(usize::try_from(limit).unwrap_or(usize::MAX), over, clock::now());
+        let (mut told, mut said, mut even_since) = (0, Instant::now(), None);
+        loop {
+            let (now, open) = (Instant::now(), context.open_connections() as u64);
+            let above = open.saturating_sub(target);
+            even_since = if above == 0 { even_since.or(Some(now)) } else { None };
+            let stopped = self.with(|state| {
+                state.moving.told = told;
+                state.stop
+            });
+            if context.departure.urgency() > Urgency::None {
+                return "this node stops";
+            } else if stopped {
+                return "it was stopped";
+            } else if self::members(context) != members {
+                return "the cluster changed";
+            } else if told >= limit {
+                return "as many as were asked for were told to leave";
+            } else if even_since.is_some_and(|since| now >= since + RETURN) {
+                return "it has not too many any more";
+            } else if now >= begun + over + LONGER {
+                return "it took too long";
+            }
+            if now >= said + LOG_PAUSE {
+                said = now;
+                tracing::info!(told, limit, connections = open, target, rate = pace.rate(), "rebalancing");
+            }
+            let due = pace.due(clock::now());
+            let most = usize::try_from(above.min(limit - told)).unwrap_or(usize::MAX);
+            let some = shedder.shed(context, due.min(most)).await;
+            pace.give_back(due.saturating_sub(some));
+            told += some as u64;
+            context.metrics.rebalance_told.inc_by(some as u64);
+            sleep(STEP).await;
         }
-        if now >= said + LOG_PAUSE {
-            said = now;
-            tracing::info!(told, limit, connections = open, target, rate = pace.rate(), "rebalancing");
-        }
-        let due = pace.due(clock::now());
-        let most = usize::try_from(above.min(limit - told)).unwrap_or(usize::MAX);
-        let some = shedder.shed(context, due.min(most)).await;
-        pace.give_back(due.saturating_sub(some));
-        told += some as u64;
-        context.metrics.rebalance_told.inc_by(some as u64);
-        sleep(STEP).await;
     }
 }
 

@@ -6,10 +6,9 @@ use std::{net::IpAddr, time::Duration};
 
 use super::{Checker, Code, Setting};
 use crate::{
-    config::{Algorithm, KeySet, Url, previous_of},
+    config::{Algorithm, KeySet, Url, previous_of, token_keys::Keys},
     metrics::Hook,
-    shard::handler::ENGINE_PARAMETERS,
-    state::auth::Keys,
+    util::query::ENGINE_PARAMETERS,
 };
 
 const LIFETIME_MIN: Duration = Duration::from_secs(60);

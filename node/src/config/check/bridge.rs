@@ -4,8 +4,7 @@
 
 use super::{Checker, Code, quote};
 use crate::{
-    config::{BridgeMode, Commands, Config, secret},
-    policy::Policy,
+    config::{BridgeMode, Commands, Config, namespace_table::Namespaces, secret},
     util::http_client::tls,
 };
 
@@ -60,7 +59,7 @@ pub(super) fn check(checker: &mut Checker<'_>) {
 }
 
 fn exists(checker: &mut Checker<'_>, config: &Config, path: &str, name: &str) {
-    if !Policy::new(config).has(name) {
+    if !config.development && Namespaces::new(config, |_| ()).get(name).is_none() {
         let message = format!("the bridge names the namespace {}, which does not exist", quote(name));
         checker.refuse(Code::Conflict, path, message, "write a [[namespace]] with this name");
     }

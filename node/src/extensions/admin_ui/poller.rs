@@ -8,12 +8,13 @@ use std::{mem, sync::Arc, sync::PoisonError, time::Duration};
 use tokio::{sync::oneshot, time::timeout};
 
 use super::{
-    NAMESPACE, PATIENCE, role,
+    PATIENCE, Visits, role,
     view::{Board, Seen, Sight, Telling},
 };
 use crate::{
-    api::ClusterInfo as _,
+    api::{ClusterInfo as _, Keys},
     cluster::Cluster,
+    config::ADMIN_UI_NAMESPACE,
     shard::{
         context::Context,
         handler::{Args, Listing, Node},
@@ -29,17 +30,17 @@ const GUESTS_MAX: usize = 32;
 const MATCHED_NAMESPACES_MAX: usize = 100;
 
 /// Attends to whoever comes, for as long as the node lives.
-pub(crate) async fn attend(context: &Arc<Context>) {
+pub(crate) async fn attend(context: &Arc<Context>, visits: &Visits, keys: &Arc<Keys>) {
     let (node, cluster) = (Node::new(context.clone()), Cluster::new(context.clone()));
     let mut guests: Vec<(String, Board)> = Vec::new();
     loop {
         if guests.is_empty() {
-            context.visits.look.notified().await;
+            visits.look.notified().await;
         } else {
             // Whether it was the time or somebody's wish, it is time to look.
-            let _ = timeout(LOOK_EVERY, context.visits.look.notified()).await;
+            let _ = timeout(LOOK_EVERY, visits.look.notified()).await;
         }
-        let newcomers = mem::take(&mut *context.visits.newcomers.lock().unwrap_or_else(PoisonError::into_inner));
+        let newcomers = mem::take(&mut *visits.newcomers.lock().unwrap_or_else(PoisonError::into_inner));
         guests.extend(newcomers.into_iter().map(|socket| (socket, Board::default())));
         if guests.is_empty() {
             continue;
@@ -52,7 +53,7 @@ pub(crate) async fn attend(context: &Arc<Context>) {
         let sight = look(context, &node, &cluster).await;
         for (socket, mut board) in mem::take(&mut guests) {
             let telling = board.turn(&sight);
-            if tell(context, &node, &socket, telling).await {
+            if tell(keys.clone(), &node, &socket, telling).await {
                 guests.push((socket, board));
             }
         }
@@ -83,12 +84,14 @@ async fn look(context: &Context, node: &Node, cluster: &Cluster) -> Sight {
 }
 
 /// Tells one page; whether it is there, and still may be.
-async fn tell(context: &Context, node: &Node, socket: &str, telling: Vec<Telling>) -> bool {
+async fn tell(keys: Arc<Keys>, node: &Node, socket: &str, telling: Vec<Telling>) -> bool {
     let (told, heard) = oneshot::channel();
-    let keys = context.api_keys.clone();
     let called = node.call(socket, move |socket| {
         if role(&keys, socket).is_none() {
-            tracing::info!(namespace = NAMESPACE, "a key or its time has ended; whoever had it has to sign in again");
+            tracing::info!(
+                namespace = ADMIN_UI_NAMESPACE,
+                "a key or its time has ended; whoever had it has to sign in again"
+            );
             return socket.disconnect();
         }
         for Telling { event, args } in telling {

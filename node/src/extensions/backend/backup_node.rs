@@ -23,6 +23,7 @@ use crate::{
     shard::{
         commands::{self, Deed, Order},
         context::Context,
+        export::WebhookSink,
         handler::Audience,
     },
     util::clock,
@@ -110,13 +111,13 @@ impl Webhooks {
         // Whoever is told twice, by two heirs, knows it by this.
         let name = format!("lost-{}", lost.id);
         let event = self.event(Webhook::Disconnected, &lost.namespace, Some(&name)).text("socket", &lost.id);
-        self.tell(std::iter::once(event.maybe("user", lost.user.as_deref()).json("inferred", "true").into()));
+        self.enqueue(std::iter::once(event.maybe("user", lost.user.as_deref()).json("inferred", "true").into()));
     }
 }
 
 /// Tells of those who were lost with other nodes, for as long as this one lives.
-pub(crate) async fn attend(context: &Context) {
-    let (Some(webhooks), Some(mesh)) = (&context.webhooks, &context.mesh) else {
+pub(crate) async fn attend(context: &Context, webhooks: Option<&Webhooks>) {
+    let (Some(webhooks), Some(mesh)) = (webhooks, &context.mesh) else {
         return std::future::pending().await;
     };
     loop {

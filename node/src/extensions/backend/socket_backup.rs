@@ -21,7 +21,8 @@ use tokio::{
     time::{sleep, timeout},
 };
 
-use crate::shard::context::Context;
+use super::Webhooks;
+use crate::state::NodeState;
 
 /// What the heir is asked to take, among the things that nodes tell each other (`Request::Facts`).
 pub(crate) const KIND: &str = "will";
@@ -181,8 +182,8 @@ impl Will {
 }
 
 /// Has the heir know what it must, for as long as this node lives.
-pub(crate) async fn follow(context: &Context) {
-    let Some(webhooks) = &context.webhooks else { return std::future::pending().await };
+pub(crate) async fn follow(context: &NodeState, webhooks: Option<&Webhooks>) {
+    let Some(webhooks) = webhooks else { return std::future::pending().await };
     let will = webhooks.will();
     let Some(mesh) = &context.mesh else {
         will.known.send_replace(u64::MAX);

@@ -15,6 +15,7 @@ use std::{
         atomic::{AtomicU64, Ordering},
     },
     time::Duration,
+    vec::Drain,
 };
 
 use bytestring::ByteString;
@@ -23,10 +24,11 @@ use tokio::{
     time::{Instant, sleep},
 };
 
-use super::{Call, Courier, backup_node::Wills, budget::Budget, socket_backup::Will};
+use super::{Courier, backup_node::Wills, budget::Budget, socket_backup::Will};
 use crate::{
     config::{Config, Words},
     metrics::{Webhook, WebhookResult},
+    shard::export::{Call, Event, WebhookSink},
     util::{
         clock,
         http_client::{Client, Limits},
@@ -53,26 +55,6 @@ pub(crate) struct Webhooks {
     lost: AtomicU64,
 }
 
-/// Something to tell.
-pub(crate) struct Event {
-    call: Call<Webhook>,
-    /// The socket whose end it is.
-    end_of: Option<ByteString>,
-}
-
-impl From<Call<Webhook>> for Event {
-    fn from(call: Call<Webhook>) -> Event {
-        Event { call, end_of: None }
-    }
-}
-
-impl Event {
-    /// It is the end of this socket.
-    pub(crate) fn ending(self, socket: &ByteString) -> Event {
-        Event { end_of: Some(socket.clone()), ..self }
-    }
-}
-
 impl Webhooks {
     pub(super) fn start(config: &Config, courier: &Arc<Courier>) -> Result<Option<Arc<Webhooks>>, String> {
         let (backend, webhooks) = (&config.backend, &config.backend.webhooks);
@@ -95,31 +77,12 @@ impl Webhooks {
         Ok(Some(webhooks))
     }
 
-    /// Whether anybody wants to hear of this.
-    pub(crate) fn wants(&self, kind: Webhook) -> bool {
-        self.wanted.has(kind)
-    }
-
-    /// A socket is there whose end will be told, if not by this node.
-    pub(crate) fn expect_end(&self, socket: &ByteString, namespace: &ByteString, user: Option<&str>) {
-        if self.wants(Webhook::Disconnected) {
-            self.will.add(socket, namespace, user);
-        }
-    }
-
     pub(super) fn will(&self) -> &Will {
         &self.will
     }
 
-    /// An event that happens now. `id` is its name if several nodes may tell of it.
-    pub(crate) fn event(&self, kind: Webhook, namespace: &str, id: Option<&str>) -> Call<Webhook> {
-        let id = id.map_or_else(|| self.courier.name(), str::to_owned);
-        let event = Call::new(kind, namespace).text("id", &id).text("node", &self.courier.node);
-        event.json("time_ms", &clock::wall_ms().to_string())
-    }
-
     /// Takes events, as far as there is room for them.
-    pub(crate) fn tell(&self, events: impl Iterator<Item = Event>) {
+    pub(super) fn enqueue(&self, events: impl Iterator<Item = Event>) {
         for event in events {
             if self.budget.reserve(event.call.weight()) {
                 // The other end lives as long as the process.
@@ -163,5 +126,27 @@ impl Webhooks {
     fn show_waiting(&self) {
         let waiting = i64::try_from(self.budget.used()).unwrap_or(i64::MAX);
         self.courier.metrics.webhook_waiting_bytes.set(waiting);
+    }
+}
+
+impl WebhookSink for Webhooks {
+    fn wants(&self, kind: Webhook) -> bool {
+        self.wanted.has(kind)
+    }
+
+    fn expect_end(&self, socket: &ByteString, namespace: &ByteString, user: Option<&str>) {
+        if self.wants(Webhook::Disconnected) {
+            self.will.add(socket, namespace, user);
+        }
+    }
+
+    fn event(&self, kind: Webhook, namespace: &str, id: Option<&str>) -> Call<Webhook> {
+        let id = id.map_or_else(|| self.courier.name(), str::to_owned);
+        let event = Call::new(kind, namespace).text("id", &id).text("node", &self.courier.node);
+        event.json("time_ms", &clock::wall_ms().to_string())
+    }
+
+    fn tell(&self, events: Drain<'_, Event>) {
+        self.enqueue(events);
     }
 }

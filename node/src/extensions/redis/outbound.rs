@@ -5,17 +5,13 @@
 
 use bytes::Bytes;
 use bytestring::ByteString;
-use mesh::room::RoomKey;
 use protocol::socketio::Broadcast;
 
-use super::{Bridge, plain, queue_bytes_max};
+use super::{Bridge, plain};
 use crate::{
     metrics::BridgeDrop,
-    util::{
-        envelope,
-        log_limit::warn_limited,
-        mailbox::{self, Weigh},
-    },
+    shard::export::{Outward, queue_bytes_max},
+    util::{envelope, log_limit::warn_limited, mailbox},
 };
 
 /// Publishes pairs of a channel and a message behind the first argument, unless the key was seen less than that many
@@ -26,29 +22,6 @@ if new.err and string.find(new.err,'READONLY') then return new end \
 for i=2,#ARGV,2 do redis.call('PUBLISH',ARGV[i],ARGV[i+1]) end return new.err or 0";
 /// How long ids are remembered here, too (interface.md 1.1), in milliseconds.
 const ID_WINDOW: &[u8] = b"120000";
-
-/// A message that a room took.
-#[derive(Clone, Debug)]
-pub(crate) struct Outward {
-    /// Where it was published.
-    pub(crate) room: RoomKey,
-    /// All rooms of a broadcast that goes out as one message; empty if this message is for `room` alone.
-    pub(crate) all_rooms: Vec<ByteString>,
-    /// Rooms and sockets that were left out.
-    pub(crate) except: Vec<ByteString>,
-    /// The publisher's idempotency key; empty = none.
-    pub(crate) id: ByteString,
-    /// It is kept in no history.
-    pub(crate) volatile: bool,
-    /// What members receive.
-    pub(crate) payload: Bytes,
-}
-
-impl Weigh for Outward {
-    fn weight(&self) -> usize {
-        128 + self.payload.len() + self.all_rooms.iter().map(|room| room.len()).sum::<usize>()
-    }
-}
 
 /// Takes what shards hand over; never returns.
 pub(super) async fn collect(bridge: &Bridge, outward: Option<mailbox::Receiver<Outward>>) {

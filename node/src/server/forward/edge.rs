@@ -22,13 +22,11 @@ use tokio::{
 use super::{PATIENCE, relay};
 use crate::{
     metrics::{ForwardKind, ForwardResult},
-    server::transport::{
-        PollReply,
-        polling::{NoBody, Paced, Source},
-    },
+    server::transport::polling::{NoBody, Paced, Source},
     shard::{
         Shard,
         context::{Context, low_generation},
+        poll_reply::PollReply,
     },
 };
 
@@ -96,14 +94,14 @@ pub(crate) async fn poll(shard: &Rc<Shard>, sid: Sid) -> PollReply {
             () = last_call(context) => Ok(hand_back(&pipe, answer, sid.revision()).await),
         }
     };
-    let _carrying = shard.context().carried.request();
+    let _carrying = shard.context().departure.carried().request();
     counted(shard, ForwardKind::Poll, polled).await.unwrap_or_else(PollReply::from)
 }
 
 /// Completes when this node stops and a poll that begins now has had its moment.
 async fn last_call(context: &Context) {
     sleep_until(Instant::now() + POLL_LEAST).await;
-    context.last_call.cancelled().await;
+    context.departure.last_call().cancelled().await;
 }
 
 /// Gives a poll back that waits here for its answer: the session answers it now, if by saying nothing, and the client asks
@@ -139,7 +137,7 @@ pub(crate) async fn post(shard: &Rc<Shard>, sid: Sid, body: impl Source) -> Poll
         };
         answer(context, &pipe, early, POST_DELAY_MAX).await
     };
-    let _carrying = shard.context().carried.request();
+    let _carrying = shard.context().departure.carried().request();
     counted(shard, ForwardKind::Post, posted).await.unwrap_or_else(PollReply::from)
 }
 
@@ -167,7 +165,7 @@ pub(crate) async fn carry(shard: Rc<Shard>, sid: Sid, pipe: Box<Pipe>, client: i
         }
     }
     shard.context().metrics.forwarded_upgrades.inc();
-    let _carrying = shard.context().carried.websocket();
+    let _carrying = shard.context().departure.carried().websocket();
     let _open = Open(&shard, shard.with(|gateway| gateway.carry_begins(sid)));
     relay::run(&pipe, client).await;
 }

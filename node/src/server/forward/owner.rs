@@ -16,13 +16,10 @@ use tokio::{
     time::{sleep, timeout},
 };
 
-use super::{Forwarded, PATIENCE, relay};
+use super::{PATIENCE, relay};
 use crate::{
-    server::transport::{
-        PollReply,
-        polling::{self, Broken, OpenPoll, Source},
-    },
-    shard::{Shard, message::Message, tcp::Tcp},
+    server::transport::polling::{self, Broken, OpenPoll, Source},
+    shard::{Shard, forwarded::Forwarded, message::Message, poll_reply::PollReply, tcp::Tcp},
     util::clock,
 };
 

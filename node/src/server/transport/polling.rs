@@ -19,11 +19,11 @@ use tokio::{
     time::{Instant, timeout_at},
 };
 
-use super::{PollReply, RATE_MIN, beyond, must_shed_upload};
+use super::{RATE_MIN, beyond, must_shed_upload};
 use crate::{
     metrics::RejectReason,
     server::forward::edge,
-    shard::{Shard, context::Context, message::Message},
+    shard::{Shard, context::Context, message::Message, poll_reply::PollReply},
     util::clock,
 };
 

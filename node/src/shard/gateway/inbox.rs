@@ -12,10 +12,8 @@ use tokio::sync::oneshot;
 
 use super::{Gateway, Task, reply};
 use crate::{
-    app::mesh_events::note_dropped,
     metrics::{RejectReason, Source},
-    server::transport::PollReply,
-    shard::message::Message,
+    shard::{counters::note_dropped, message::Message, poll_reply::PollReply},
     util::clock,
 };
 

@@ -11,8 +11,8 @@ use mesh::{
 
 use super::{Asker, Gateway, Speaker, overlap::is_digest};
 use crate::{
-    extensions::redis::{self, Outward},
     metrics::BridgeDrop,
+    shard::export::{self, Outward},
     util::log_limit::warn_limited,
 };
 
@@ -48,7 +48,7 @@ impl Gateway {
     /// Gives the bridge what is for it.
     pub(super) fn hand_outward(&mut self) {
         if let (Some(bridge), false) = (&self.context.outward, self.outward.is_empty()) {
-            if bridge.is_full() && bridge.bytes() > redis::queue_bytes_max(self.settings.session.max_payload) {
+            if bridge.is_full() && bridge.bytes() > export::queue_bytes_max(self.settings.session.max_payload) {
                 warn_limited!(
                     messages = self.outward.len(),
                     "the Redis bridge cannot keep up; dropping messages (its queue grows with socketio.max_payload)"

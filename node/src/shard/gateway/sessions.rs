@@ -24,15 +24,16 @@ use tokio::sync::oneshot;
 use super::{Gateway, Task, reply};
 use crate::{
     metrics::{self, RejectReason},
-    server::transport::PollReply,
     shard::{
+        client_limiter::Conduct,
         connection::Connection,
         context::low_generation,
         handler::{Departure, Layer},
+        poll_reply::PollReply,
         tcp::Tcp,
         ws_writer::{Line, Wire},
     },
-    state::{admission::Newcomer, client_limits::Conduct},
+    state::admission::Newcomer,
     util::conn_key::ConnKey,
 };
 

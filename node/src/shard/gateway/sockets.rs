@@ -20,13 +20,14 @@ use crate::{
     config::Recovery,
     metrics::{PacketType, RejectReason, Webhook},
     shard::{
+        client_limiter::Input,
         connection::Socket,
         handler::{Ack, Admission, Code, Departure, Event, Identity, Layer, Refused},
         message::Message as ToShard,
         recovery::{Entrance, Session, Wish},
         room::RoomId,
     },
-    state::{admission::BARRED, client_limits::Input},
+    state::admission::BARRED,
     util::{clock, conn_key::ConnKey},
 };
 

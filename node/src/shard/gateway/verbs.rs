@@ -17,9 +17,9 @@ use mesh::{
 use super::{Asker, Entry, Gateway, HISTORY_WEIGHT, JoinQuestion, OPEN_MAX, Pending, Question, payer};
 use crate::{
     config::Class,
-    extensions::redis::Outward,
     shard::{
         connection,
+        export::Outward,
         handler::{Args, Code, Identity, Refused, SayError, Then},
         message::Message,
     },
@@ -196,7 +196,7 @@ impl Gateway {
         }
         let shard = shard?;
         // Until its last client is gone a node that stops serves them: only they can say when they go.
-        if self.context.last_call.is_cancelled() {
+        if self.context.departure.last_call().is_cancelled() {
             return Some(Refusal::Draining.into());
         }
         let full = self.context.shards[usize::from(shard)].is_full();

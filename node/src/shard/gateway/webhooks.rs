@@ -17,9 +17,9 @@ use mesh::{
 
 use super::{Asker, EVERYONE, Gateway};
 use crate::{
-    extensions::backend::{Call, Event},
     metrics::Webhook,
     shard::{
+        export::{Call, Event},
         handler::{self, Departure, Identity},
         recovery,
         room::RoomId,

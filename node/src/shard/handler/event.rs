@@ -5,6 +5,7 @@
 
 use std::{borrow::Cow, fmt, marker::PhantomData};
 
+use crate::util::envelope;
 use bytes::Bytes;
 use bytestring::ByteString;
 use protocol::socketio::Args;
@@ -36,8 +37,7 @@ impl<'a> Event<'a> {
 
     /// The arguments without the name: a JSON array, and the attachments its placeholders point to (not copied).
     pub fn args(&self) -> Args {
-        let args: Vec<&str> = self.elements().iter().skip(1).map(|element| element.get()).collect();
-        Args { json: format!("[{}]", args.join(",")).into(), attachments: self.all.attachments.clone() }
+        envelope::without_name(self.all)
     }
 
     /// The first argument, read as a value.
@@ -72,11 +72,6 @@ impl<'a> Event<'a> {
     /// A copy to keep until there is an answer; its text and attachments are shared.
     pub(crate) fn kept(&self) -> Kept {
         Kept { name: self.name.clone().into_owned(), all: self.all.clone() }
-    }
-
-    fn elements(&self) -> Vec<&'a RawValue> {
-        // What was decoded is an array that starts with the name.
-        self.all.elements().unwrap_or_default()
     }
 }
 

@@ -8,7 +8,7 @@ use std::{fmt, sync::Arc};
 use super::{Ack, Args, Code, Refused, Socket, Speech};
 use crate::{
     shard::{context::Context, gateway::Speaker, message::Message},
-    state::{replicated_set, tombstones::Forgotten},
+    state::anti_entropy,
 };
 use mesh::room::RoomKey;
 use protocol::socket_id::{self, Place};
@@ -22,11 +22,6 @@ pub struct Node {
 impl Node {
     pub(crate) fn new(context: Arc<Context>) -> Node {
         Node { context }
-    }
-
-    #[cfg(test)]
-    pub(crate) fn context(&self) -> &Context {
-        &self.context
     }
 
     /// Does something with a socket, on its own thread and soon. This is how a timer speaks, and how one
@@ -75,7 +70,7 @@ impl Node {
         // Each time the epoch is another.
         let until_ms = until_ms.max(self.context.forgotten.until(room) + 1);
         let fact = (room.namespace().to_owned(), room.room().to_owned(), until_ms);
-        let told = replicated_set::tell::<Forgotten>(&self.context, fact).await;
+        let told = anti_entropy::tell(&self.context, &*self.context.forgotten, fact).await;
         told.ok_or_else(|| Refused::new(Code::LimitReached, "too many rooms had their past deleted"))
     }
 

@@ -14,11 +14,11 @@ use protocol::socketio::{Args, Packet, RESERVED_EVENTS};
 use serde_json::value::RawValue;
 
 use super::{
-    Ack, Asked, Audience, Broadcast, Grant, History, Identity, Join, Node, Page, Present, Published, Refused, SayError,
+    Ack, Asked, Audience, Broadcast, History, Identity, Join, Node, Page, Present, Published, Refused, SayError,
 };
 use crate::{
     shard::gateway::{AskError, Asker, Entry, Gateway, Leaving, Waiter},
-    state::auth::Gate,
+    state::auth::{Gate, identity::Grant},
     util::{clock, envelope, names::Names},
 };
 

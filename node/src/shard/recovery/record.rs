@@ -2,17 +2,10 @@
 //!
 //! Invariants: a record is whole, never a change of another one; what a later version adds is passed over.
 
-use std::time::Duration;
-
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
 use crate::shard::room::Manner;
-
-/// Frames of a record's room that are kept: the newest record, and who claimed it since.
-pub(crate) const RECORDS_KEPT: usize = 16;
-/// How long a record is kept that is not written again. A live one is, more than twice in that time.
-pub(crate) const RECORD_TTL: Duration = Duration::from_secs(600);
 
 /// What a frame of the room is.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]

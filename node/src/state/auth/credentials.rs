@@ -5,7 +5,10 @@ use serde::Deserialize;
 
 use crate::{
     config::Auth,
-    shard::handler::{Code, Handshake, Refused},
+    state::{
+        auth::handshake::Handshake,
+        refusal::{Code, Refused},
+    },
 };
 
 /// The token in the first of these places that has one.

@@ -13,11 +13,13 @@ use tokio::{
     time::{sleep, timeout},
 };
 
-use super::{BadToken, Keys, keys::Found};
+use super::{BadToken, Gate};
 use crate::{
-    config::{Algorithm, Url},
+    config::{
+        Algorithm, Url,
+        token_keys::{Found, Keys},
+    },
     metrics::ReloadResult,
-    shard::context::Context,
     util::http_client::{Client, Limits},
 };
 
@@ -102,8 +104,8 @@ impl Issuer {
 }
 
 /// Keeps the node's keys equal to the issuer's. Never returns.
-pub(super) async fn follow(context: &Context, issuer: &Issuer) {
-    let (gate, reloads) = (&context.gate, &context.metrics.token_key_reloads);
+pub(super) async fn follow(gate: &Gate, issuer: &Issuer) {
+    let reloads = &gate.metrics.token_key_reloads;
     let mut wait = RETRY;
     loop {
         let algorithm = gate.auth.load().jwt.algorithm;
@@ -131,9 +133,9 @@ pub(super) async fn follow(context: &Context, issuer: &Issuer) {
 }
 
 /// Waits until there are keys, or long enough.
-pub(crate) async fn first_keys(context: &Context) {
+pub(crate) async fn first_keys(gate: &Gate) {
     let there = timeout(FIRST, async {
-        while context.gate.lacks_keys() {
+        while gate.lacks_keys() {
             sleep(Duration::from_millis(20)).await;
         }
     });

@@ -13,7 +13,8 @@ use base64::{Engine, engine::general_purpose::URL_SAFE_NO_PAD};
 use serde::{Deserialize, de::IgnoredAny};
 use serde_json::{Value, json};
 
-use super::{BadToken, Keys};
+use super::BadToken;
+use crate::config::token_keys::Keys;
 
 #[derive(Deserialize)]
 struct Header {

@@ -11,7 +11,7 @@ use serde::{Deserialize, Serialize};
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::BadToken;
-use crate::shard::handler::Identity;
+use crate::state::auth::identity::Identity;
 
 /// Bytes that all entries take as JSON, since that is how they travel: some fifty thousand.
 const BYTES_MAX: usize = 4 << 20;
@@ -48,6 +48,9 @@ pub(crate) struct Revoked {
 }
 
 impl Revoked {
+    /// The name of the replicated set.
+    pub(crate) const KIND: &str = "revoked";
+
     /// Adds an entry; whether it says anything new. `None` if there is no room for it.
     pub(crate) fn add(&mut self, (whose, span): Entry) -> Option<bool> {
         let known = self.entries.get(&whose).copied();
@@ -124,7 +127,7 @@ mod tests {
     use proptest::prelude::*;
 
     use super::*;
-    use crate::shard::handler::Grant;
+    use crate::state::auth::identity::Grant;
 
     fn client(user: &str, token: &str, issued_at: Option<u64>) -> Identity {
         let grant = Grant {

@@ -388,7 +388,7 @@ fn a_token_is_taken_from_auth_then_from_the_header_then_from_the_cookie() {
     let wanted: Vec<HeaderName> = gate.headers().collect();
     let user = |auth: Option<Value>, lines: &[(&'static str, String)]| {
         let lines = lines.iter().map(|(name, line)| (HeaderName::from_static(name), line.parse().unwrap()));
-        let headers = crate::shard::handler::Headers::of(&wanted, &lines.collect());
+        let headers = handshake::Headers::of(&wanted, &lines.collect());
         let auth = auth.map(|auth| auth.to_string());
         let address = [127, 0, 0, 1].into();
         let client =

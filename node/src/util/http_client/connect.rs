@@ -23,7 +23,7 @@ use tokio::net::TcpStream;
 use tower_service::Service;
 
 use super::trust;
-use crate::{config::Url, util::clock};
+use crate::util::{clock, url::Url};
 
 /// Opens TCP or TLS connections that know when they were opened.
 #[derive(Clone)]

@@ -13,9 +13,10 @@ use tokio::{
     time::{Instant, sleep, sleep_until},
 };
 
-use super::{Event, Webhooks};
+use super::Webhooks;
 use crate::{
     metrics::{Label as _, WebhookResult},
+    shard::export::Event,
     util::{
         http_client::{Client, HttpError},
         log_limit::{excerpt, warn_limited},

@@ -15,11 +15,11 @@ use super::*;
 use crate::{
     app::gateway_alone,
     metrics::RejectReason,
-    server::transport::PollReply,
     shard::{
         gateway::Task,
         handler::{Args, AskError, Handler, History, Identity, Later, Layer, SayError},
         message,
+        poll_reply::PollReply,
     },
     state::admission,
     util::clock,

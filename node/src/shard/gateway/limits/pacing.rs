@@ -10,9 +10,11 @@ use tokio::sync::oneshot;
 
 use crate::{
     metrics::RejectReason,
-    server::transport::PollReply,
-    shard::gateway::{Gateway, HISTORY_WEIGHT, OPEN_MAX},
-    state::client_limits::{Flood, Input},
+    shard::{
+        client_limiter::{Flood, Input},
+        gateway::{Gateway, HISTORY_WEIGHT, OPEN_MAX},
+        poll_reply::PollReply,
+    },
     util::conn_key::ConnKey,
 };
 

@@ -6,7 +6,10 @@ use futures_util::FutureExt;
 
 use super::*;
 use crate::{
-    app::gateway_alone, server::transport::PollReply, shard::handler::NoHandler, state::admission, util::clock,
+    app::gateway_alone,
+    shard::{handler::NoHandler, poll_reply::PollReply},
+    state::admission,
+    util::clock,
 };
 
 /// A gateway with polling sessions, in the order in which they last said something.

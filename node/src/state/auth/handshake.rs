@@ -7,11 +7,13 @@ use std::{fmt, net::IpAddr};
 
 use http::{HeaderMap, HeaderName, Request, header};
 
-use super::{Identity, Refused};
-use crate::state::auth::Gate;
-
-/// Query parameters that Engine.IO clients add by themselves.
-pub(crate) const ENGINE_PARAMETERS: [&str; 6] = ["EIO", "transport", "sid", "t", "b64", "j"];
+use crate::{
+    state::{
+        auth::{Gate, identity::Identity},
+        refusal::Refused,
+    },
+    util::query::ENGINE_PARAMETERS,
+};
 
 /// A client that wants to enter a namespace.
 #[derive(Clone, Copy)]
@@ -38,7 +40,7 @@ impl<'a> Handshake<'a> {
     }
 
     /// A header of the request that opened the connection; its first line, if it has several, except that the lines of `cookie`
-    /// are joined. Only the headers that [`Handler::headers`](super::Handler::headers) names are available.
+    /// are joined. Only the headers that [`Handler::headers`](crate::handler::Handler::headers) names are available.
     pub fn header(&self, name: &str) -> Option<&'a str> {
         self.headers.lines(name).next()
     }

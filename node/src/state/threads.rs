@@ -14,24 +14,43 @@ use crate::metrics::{ByThread, SecondsGauge};
 /// The shortest time that a share of means something.
 const LOOK_MIN: Duration = Duration::from_secs(1);
 
-/// The runtimes, each of one thread.
-pub(crate) struct Threads(Vec<OnceLock<RuntimeMetrics>>);
+/// The monitored threads and their runtimes. A thread's index is its position in [`Threads::names`].
+pub(crate) struct Threads {
+    shards: usize,
+    runtimes: Vec<OnceLock<RuntimeMetrics>>,
+}
 
 impl Threads {
-    /// So many threads, none of which runs yet.
-    pub(crate) fn new(count: usize) -> Threads {
-        Threads((0..count).map(|_| OnceLock::new()).collect())
+    /// The shards, the admin thread and, in a cluster, the mesh thread. None of them runs yet.
+    pub(crate) fn new(shards: usize, mesh: bool) -> Threads {
+        Threads { shards, runtimes: (0..shards + 1 + usize::from(mesh)).map(|_| OnceLock::new()).collect() }
+    }
+
+    /// The names that metrics and health checks use.
+    pub(crate) fn names(&self) -> Vec<String> {
+        let shards = (0..self.shards).map(|shard| format!("shard-{shard}"));
+        shards.chain(["admin", "mesh"].map(str::to_owned)).take(self.runtimes.len()).collect()
+    }
+
+    /// Index of the admin thread.
+    pub(crate) fn admin(&self) -> usize {
+        self.shards
+    }
+
+    /// Index of the mesh thread.
+    pub(crate) fn mesh(&self) -> usize {
+        self.shards + 1
     }
 
     /// The thread with this index is the one that calls, from its runtime.
     pub(crate) fn join(&self, thread: usize) {
-        if let Some(place) = self.0.get(thread) {
+        if let Some(place) = self.runtimes.get(thread) {
             place.get_or_init(|| Handle::current().metrics());
         }
     }
 
     fn busy(&self) -> impl Iterator<Item = Duration> {
-        self.0
+        self.runtimes
             .iter()
             .map(|runtime| runtime.get().map_or(Duration::ZERO, |runtime| runtime.worker_total_busy_duration(0)))
     }
@@ -39,14 +58,14 @@ impl Threads {
 
 /// What was seen at the last look.
 #[derive(Debug, Default)]
-pub(super) struct Seen {
+pub(crate) struct Seen {
     at: Option<Instant>,
     busy: Vec<Duration>,
 }
 
 impl Seen {
     /// Says how much of the time since the last look each thread was busy. Who looks again at once sees what the last one saw.
-    pub(super) fn look(&mut self, threads: &Threads, ratio: &ByThread<SecondsGauge>, now: Instant) {
+    pub(crate) fn look(&mut self, threads: &Threads, ratio: &ByThread<SecondsGauge>, now: Instant) {
         let passed = self.at.map(|at| now.saturating_duration_since(at));
         if passed.is_some_and(|passed| passed < LOOK_MIN) {
             return;
@@ -70,7 +89,7 @@ mod tests {
     #[tokio::test]
     async fn a_thread_that_works_half_of_the_time_is_half_busy() {
         const WORK: Duration = Duration::from_millis(200);
-        let threads = Threads::new(2);
+        let threads = Threads::new(1, false);
         threads.join(0);
         let (metrics, mut seen) = (Metrics::new(&["works".to_owned(), "does not run".to_owned()]), Seen::default());
         tokio::task::yield_now().await;

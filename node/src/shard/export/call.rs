@@ -15,7 +15,7 @@ use crate::{
 /// One question or event: a JSON object that is being written.
 #[derive(Clone, Debug)]
 pub(crate) struct Call<K> {
-    pub(super) kind: K,
+    pub(crate) kind: K,
     json: String,
 }
 
@@ -65,18 +65,18 @@ impl<K: Label> Call<K> {
     }
 
     /// Bytes so far.
-    pub(super) fn weight(&self) -> usize {
+    pub(crate) fn weight(&self) -> usize {
         self.json.len()
     }
 
     /// Appends the whole object to `out`.
-    pub(super) fn append_to(&self, out: &mut String) {
+    pub(crate) fn append_to(&self, out: &mut String) {
         out.push_str(&self.json);
         out.push('}');
     }
 
     /// The whole object.
-    pub(super) fn finish(self) -> String {
+    pub(crate) fn finish(self) -> String {
         self.json + "}"
     }
 }

@@ -6,8 +6,6 @@ use std::{borrow::Cow, str::FromStr};
 
 use http::Uri;
 
-use super::value::{Raw, Setting, quote, text};
-
 /// See the module.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Url(Uri);
@@ -25,7 +23,7 @@ impl Url {
 }
 
 /// A text as it may be shown: whoever writes a password into a URL must not read it in a log.
-pub(super) fn without_password(text: &str) -> Cow<'_, str> {
+pub(crate) fn without_password(text: &str) -> Cow<'_, str> {
     let Some((scheme, rest)) = text.split_once("://") else { return Cow::Borrowed(text) };
     let (user, rest) = rest.rsplit_once('@').map_or(("", rest), |(_, rest)| ("…@", rest));
     // Some Redis clients take the password as a query parameter.
@@ -45,15 +43,6 @@ impl FromStr for Url {
         let usable =
             matches!(uri.scheme_str(), Some("http" | "https")) && url::Url::parse(text).is_ok() && host && !secretive;
         if usable { Ok(Url(uri)) } else { Err(EXPECTED.to_owned()) }
-    }
-}
-
-impl Setting for Url {
-    fn read(raw: &Raw) -> Result<Self, String> {
-        text(raw).unwrap_or_default().parse()
-    }
-    fn literal(&self) -> String {
-        quote(&self.0.to_string())
     }
 }
 

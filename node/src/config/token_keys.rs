@@ -3,6 +3,8 @@
 //! All keys serve the configured algorithm; other keys of a set are skipped. A set that can be parsed always replaces the
 //! previous one, even if it has no usable key, so that a withdrawn key stops working. Keys are never printed.
 
+mod public_key;
+
 use std::{fmt, path::Path};
 
 use base64::{Engine, engine::general_purpose::URL_SAFE_NO_PAD};
@@ -14,7 +16,6 @@ use ring::{
 };
 use serde::Deserialize;
 
-use super::{BadToken, public_key};
 use crate::{
     config::{Algorithm, Jwt, KeySet, judge_key, previous_of, read_key_file},
     util::key_file::{BOM, read_pem, read_text},
@@ -29,10 +30,21 @@ pub(crate) struct Keys {
 }
 
 /// The result of reading keys: a running node uses them even if there is a problem, which it logs.
-pub(super) struct Found {
-    pub(super) keys: Keys,
+pub(crate) struct Found {
+    pub(crate) keys: Keys,
     /// Why the set has no usable key, or why one was skipped.
-    pub(super) problem: Option<String>,
+    pub(crate) problem: Option<String>,
+}
+
+/// Why a signature is not accepted.
+#[derive(Debug)]
+pub(crate) enum Unverified {
+    /// The issuer's set has not been fetched yet.
+    NoKeys,
+    /// No key has the token's `kid`.
+    UnknownKey,
+    /// None of the candidate keys made the signature.
+    Signature,
 }
 
 /// A secret, or a public key in the form that its algorithm takes.
@@ -58,7 +70,7 @@ impl Keys {
     }
 
     /// Reads the files of a running node again.
-    pub(super) fn reread(jwt: &Jwt) -> Result<Found, String> {
+    pub(crate) fn reread(jwt: &Jwt) -> Result<Found, String> {
         let algorithm = jwt.algorithm;
         if let Some(KeySet::File(path)) = &jwt.jwks {
             return Found::in_set(&read_text(path)?, algorithm, &path.display().to_string());
@@ -80,12 +92,12 @@ impl Keys {
     }
 
     /// Whether the issuer's set has not been fetched yet.
-    pub(super) fn is_pending(&self) -> bool {
+    pub(crate) fn is_pending(&self) -> bool {
         self.keys.is_none()
     }
 
     /// Whether there is a key for a token with this `kid`.
-    pub(super) fn has(&self, name: Option<&str>) -> bool {
+    pub(crate) fn has(&self, name: Option<&str>) -> bool {
         self.candidates(name).next().is_some()
     }
 
@@ -96,25 +108,25 @@ impl Keys {
             .filter(move |key| key.name.is_none() || name.is_none() || key.name.as_deref() == name)
     }
 
-    pub(super) fn algorithm(&self) -> Algorithm {
+    pub(crate) fn algorithm(&self) -> Algorithm {
         self.algorithm
     }
 
     /// Whether one of the keys signed this. A signature that names its key is no other key's.
-    pub(super) fn check(&self, name: Option<&str>, signed: &[u8], signature: &[u8]) -> Result<(), BadToken> {
+    pub(crate) fn check(&self, name: Option<&str>, signed: &[u8], signature: &[u8]) -> Result<(), Unverified> {
         if self.is_pending() {
-            return Err(BadToken::NoKeys);
+            return Err(Unverified::NoKeys);
         }
         if !self.has(name) {
-            return Err(BadToken::UnknownKey);
+            return Err(Unverified::UnknownKey);
         }
         let method = method(self.algorithm);
         let is_signed = self.candidates(name).any(|key| key.signed(&method, signed, signature));
-        if is_signed { Ok(()) } else { Err(BadToken::Signature) }
+        if is_signed { Ok(()) } else { Err(Unverified::Signature) }
     }
 
     /// The signature of the first key, if it is a secret.
-    pub(super) fn sign(&self, message: &[u8]) -> Option<Vec<u8>> {
+    pub(crate) fn sign(&self, message: &[u8]) -> Option<Vec<u8>> {
         match (method(self.algorithm), self.keys.iter().flatten().next()) {
             (Method::Secret(algorithm), Some(key)) => {
                 Some(hmac::sign(&hmac::Key::new(algorithm, &key.bytes), message).as_ref().to_vec())
@@ -126,7 +138,7 @@ impl Keys {
 
 impl Found {
     /// Parses a JSON Web Key Set. `source` names it in messages.
-    pub(super) fn in_set(text: &[u8], algorithm: Algorithm, source: &str) -> Result<Found, String> {
+    pub(crate) fn in_set(text: &[u8], algorithm: Algorithm, source: &str) -> Result<Found, String> {
         let set: Set = serde_json::from_slice(text.strip_prefix(BOM).unwrap_or(text))
             .map_err(|error| format!("{source} is no set of keys: {error}"))?;
         let (mut keys, mut problem) = (Vec::new(), None);
@@ -145,7 +157,7 @@ impl Found {
     }
 
     /// The keys, if there was no problem.
-    pub(super) fn complete(self) -> Result<Keys, String> {
+    pub(crate) fn complete(self) -> Result<Keys, String> {
         self.problem.map_or(Ok(self.keys), Err)
     }
 }

@@ -9,7 +9,7 @@ const USER: &str = "{user}";
 
 /// A compiled pattern.
 #[derive(Debug)]
-pub(super) struct Pattern {
+pub(crate) struct Pattern {
     /// The runs between its stars.
     runs: Vec<Vec<Piece>>,
     /// The texts between its stars and placeholders.
@@ -24,7 +24,7 @@ enum Piece {
 
 /// How a pattern and a room are related.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Fit {
+pub(crate) enum Fit {
     /// The pattern does not speak of the room.
     No,
     /// It does, and where it says `{user}` stands whoever asks.
@@ -34,10 +34,10 @@ pub(super) enum Fit {
 }
 
 /// How specific a pattern is: bytes of text, placeholders, stars (fewer are more).
-pub(super) type Rank = (usize, usize, Reverse<usize>);
+pub(crate) type Rank = (usize, usize, Reverse<usize>);
 
 impl Pattern {
-    pub(super) fn new(pattern: &str) -> Pattern {
+    pub(crate) fn new(pattern: &str) -> Pattern {
         Pattern {
             runs: pattern.split('*').map(pieces).collect(),
             texts: pattern.replace(USER, "*").split('*').map(str::to_owned).collect(),
@@ -45,18 +45,18 @@ impl Pattern {
     }
 
     /// The one room of this name, whatever it holds.
-    pub(super) fn literal(room: &str) -> Pattern {
+    pub(crate) fn literal(room: &str) -> Pattern {
         Pattern { runs: vec![vec![Piece::Text(room.to_owned())]], texts: vec![room.to_owned()] }
     }
 
-    pub(super) fn rank(&self) -> Rank {
+    pub(crate) fn rank(&self) -> Rank {
         let text = self.texts.iter().map(String::len).sum();
         let (stars, wild) = (self.runs.len() - 1, self.texts.len() - 1);
         (text, wild - stars, Reverse(stars))
     }
 
     /// How a room fits that `user` asks for.
-    pub(super) fn fit(&self, room: &str, user: Option<&str>) -> Fit {
+    pub(crate) fn fit(&self, room: &str, user: Option<&str>) -> Fit {
         if !self.speaks_of(room) {
             return Fit::No;
         }
@@ -67,7 +67,7 @@ impl Pattern {
     }
 
     /// Whether the room has its shape: any text may stand where it says `{user}`.
-    pub(super) fn speaks_of(&self, room: &str) -> bool {
+    pub(crate) fn speaks_of(&self, room: &str) -> bool {
         let Some((first, more)) = self.texts.split_first() else { return false };
         let Some(mut rest) = room.strip_prefix(first.as_str()) else { return false };
         let Some((last, between)) = more.split_last() else { return rest.is_empty() };

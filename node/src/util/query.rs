@@ -4,6 +4,9 @@
 
 use protocol::engine::Revision;
 
+/// Query parameters that Engine.IO clients add by themselves.
+pub(crate) const ENGINE_PARAMETERS: [&str; 6] = ["EIO", "transport", "sid", "t", "b64", "j"];
+
 /// See the module.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(crate) struct Query<'a> {

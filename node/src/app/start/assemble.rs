@@ -1,0 +1,137 @@
+//! Builds the shared state of a node from its configuration, and connects the layers.
+
+use std::sync::Arc;
+
+use anyhow::Context as _;
+use arc_swap::ArcSwap;
+use mesh::{ClusterKeys, Mesh, NodeId};
+use persistence::Opened;
+
+use super::layers::Layers;
+use crate::{
+    api::Keys,
+    cluster::rebalance::Rebalancer,
+    config::{Config, Store, StoreKind, TlsFiles},
+    extensions::{
+        admin_ui::Visits,
+        backend::{self, Behind, Webhooks},
+    },
+    metrics::Metrics,
+    server::{
+        ClientPort,
+        assets::{Assets, Options},
+        tls::Tls,
+    },
+    shard::{
+        context::Context,
+        export::{Outward, WebhookSink},
+        handler::Handler,
+        message::Message,
+    },
+    state::{
+        NodeState,
+        admission::Permits,
+        auth::Gate,
+        health::Health,
+        settings::{Live, Settings},
+        shutdown::Departure,
+        threads::Threads,
+        tombstones::Forgotten,
+    },
+    util::{
+        clock,
+        mailbox::{self, mailbox},
+        names::Names,
+        pressure::Pressure,
+        sid_keys::SidKeys,
+    },
+};
+
+/// The receiving end of each shard's mailbox.
+pub(super) type Inboxes = Vec<mailbox::Receiver<Message>>;
+
+/// The parts of a node that are above the shards. Each is passed to the tasks that use it.
+#[derive(Clone)]
+pub(in crate::app) struct Services {
+    pub(in crate::app) port: Arc<ClientPort>,
+    /// Who may use the HTTP API.
+    pub(in crate::app) api_keys: Arc<Keys>,
+    /// Who looks by the Admin UI.
+    pub(in crate::app) visits: Arc<Visits>,
+    pub(in crate::app) webhooks: Option<Arc<Webhooks>>,
+    /// Moves connections to other nodes.
+    pub(in crate::app) rebalancer: Arc<Rebalancer>,
+}
+
+/// Reads the keys and certificates that the configuration names, and builds the node's state.
+pub(super) fn assemble(
+    config: Config,
+    handler: Arc<dyn Handler>,
+    opened: &Opened,
+    (mesh, outward): (Option<Mesh>, Option<mailbox::Sender<Outward>>),
+    keys: Option<&ClusterKeys>,
+) -> anyhow::Result<(Arc<Context>, Services, Inboxes)> {
+    let shards = config.server.shards;
+    let threads = Threads::new(shards, mesh.is_some());
+    let sid_keys = match keys {
+        Some(keys) => SidKeys::new(keys),
+        None => {
+            let mut random = [0; 32];
+            getrandom::fill(&mut random).context("the system has no randomness")?;
+            SidKeys::alone(&random)
+        }
+    };
+    let assets = Assets::new(&Options {
+        path: &config.socketio.path,
+        serve_client: config.socketio.serve_client,
+        demo: config.server.demo,
+        builtin_prefix: &config.socketio.builtin_prefix,
+    });
+    let metrics = Arc::new(Metrics::new(&threads.names()));
+    let tls = tls(&config, &metrics)?;
+    let forgotten = forgotten(&config.store);
+    let names = Names::new(config.limits.name_bytes, &config.socketio.builtin_prefix);
+    let gate = Gate::new(&config, names.clone(), metrics.clone());
+    let gate = gate.map_err(|error| anyhow::anyhow!("auth.jwt: {error}"))?;
+    let behind = backend::start(&config, opened.generation, &metrics);
+    let Behind { asked, told: webhooks } = behind.map_err(|error| anyhow::anyhow!("backend: {error}"))?;
+    let node = NodeId(config.cluster.ordinal);
+    let live = Live::new(ArcSwap::from_pointee(Settings::new(config)));
+    let Layers { handler, headers, api_keys, visits } = Layers::around(handler, asked, &gate, (&names, &live))?;
+    let state = NodeState {
+        node,
+        generation: opened.generation,
+        sid_keys,
+        names,
+        gate,
+        permits: Permits::new(live.clone(), headers),
+        live,
+        pressure: Pressure::default(),
+        departure: Departure::default(),
+        store: opened.store.clone(),
+        forgotten: Arc::new(forgotten),
+        mesh,
+        metrics,
+        health: Arc::new(Health::new(&threads.names(), clock::now())),
+        threads,
+    };
+    let (shards, inboxes) = (0..shards).map(|_| mailbox()).unzip();
+    let sink = webhooks.clone().map(|webhooks| webhooks as Arc<dyn WebhookSink>);
+    let context = Arc::new(Context { state, layer: handler.layer(), handler, shards, webhooks: sink, outward });
+    let (port, rebalancer) = (Arc::new(ClientPort { assets, tls }), Arc::new(Rebalancer::new(context.clone())));
+    Ok((context, Services { port, api_keys, visits, webhooks, rebalancer }, inboxes))
+}
+
+fn tls(config: &Config, metrics: &Metrics) -> anyhow::Result<Option<Tls>> {
+    let TlsFiles { cert: Some(cert), key: Some(key) } = &config.server.tls else { return Ok(None) };
+    let tls = Tls::new(cert, key, metrics).map_err(|error| anyhow::anyhow!("server.tls: {error}"))?;
+    Ok(Some(tls))
+}
+
+/// What the node knows of deleted histories.
+fn forgotten(store: &Store) -> Forgotten {
+    match store.kind {
+        StoreKind::Sled => Forgotten::read(&store.dir),
+        StoreKind::Memory => Forgotten::default(),
+    }
+}

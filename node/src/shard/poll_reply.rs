@@ -1,0 +1,128 @@
+//! The HTTP response to a long-polling request.
+
+use bytes::Bytes;
+use bytestring::ByteString;
+use http::{HeaderValue, Response, StatusCode, header};
+use http_body_util::Full;
+use mesh::wire::forward::{Content, Word};
+use protocol::engine::{Revision, session::Refusal, v3::jsonp};
+
+/// The packet that answers a poll without saying anything (`protocol.md` 2), and the same for an old client (8).
+const NOOP: &str = "6";
+const OLD_NOOP: &str = "1:6";
+
+/// What bodies are.
+const CONTENT_TEXT: &str = "text/plain; charset=UTF-8";
+const CONTENT_HTML: &str = "text/html";
+const CONTENT_JSON: &str = "application/json";
+const CONTENT_SCRIPT: &str = "text/javascript; charset=UTF-8";
+
+/// The answer to a polling request, made on the session's shard and sent by the one that has the connection.
+#[derive(Debug)]
+pub(crate) struct PollReply {
+    status: StatusCode,
+    content_type: &'static str,
+    body: Bytes,
+    /// The Engine.IO error code, for the metrics.
+    pub(crate) code: Option<u8>,
+}
+
+impl PollReply {
+    /// Packets for an open poll.
+    pub(crate) fn packets(body: ByteString) -> PollReply {
+        PollReply { status: StatusCode::OK, content_type: CONTENT_TEXT, body: body.into_bytes(), code: None }
+    }
+
+    /// Ends a poll without saying anything.
+    pub(crate) fn noop(revision: Revision) -> PollReply {
+        let body = match revision {
+            Revision::V4 => NOOP,
+            Revision::V3 => OLD_NOOP,
+        };
+        PollReply::packets(ByteString::from_static(body))
+    }
+
+    /// Whether a client that did not get this answer has missed something. A noop only ends a poll.
+    pub(crate) fn matters(&self) -> bool {
+        self.status == StatusCode::OK && self.body != NOOP && self.body != OLD_NOOP
+    }
+
+    /// The answer to a POST that was taken.
+    pub(crate) fn ok() -> PollReply {
+        PollReply { status: StatusCode::OK, content_type: CONTENT_HTML, body: Bytes::from_static(b"ok"), code: None }
+    }
+
+    /// The answer to a request whose body does not come.
+    pub(crate) fn timed_out() -> PollReply {
+        let status = StatusCode::REQUEST_TIMEOUT;
+        PollReply { status, content_type: CONTENT_HTML, body: Bytes::new(), code: None }
+    }
+
+    /// The answer to a request for which there is no room now.
+    pub(crate) fn busy(why: &'static str) -> PollReply {
+        let (status, content_type) = (StatusCode::SERVICE_UNAVAILABLE, CONTENT_TEXT);
+        PollReply { status, content_type, body: Bytes::from_static(why.as_bytes()), code: None }
+    }
+
+    /// What another node answered; `None` if no node answers like that.
+    pub(crate) fn of_peer(status: u16, content: Content, code: Option<u8>, body: Bytes) -> Option<PollReply> {
+        let status = StatusCode::from_u16(status).ok().filter(|status| status.as_u16() >= 200)?;
+        let content_type = match content {
+            Content::Text => CONTENT_TEXT,
+            Content::Html => CONTENT_HTML,
+            Content::Json => CONTENT_JSON,
+        };
+        Some(PollReply { status, content_type, body, code })
+    }
+
+    /// The answer for another node: a word, and the body.
+    pub(crate) fn into_word(self) -> (Word, Bytes) {
+        let content = match self.content_type {
+            CONTENT_TEXT => Content::Text,
+            CONTENT_JSON => Content::Json,
+            _ => Content::Html,
+        };
+        (Word::Answer { status: self.status.as_u16(), content, code: self.code }, self.body)
+    }
+
+    /// The answer to somebody who asked for a WebSocket, and cannot read a body in JSON: the bare text (`protocol.md` 5).
+    pub(crate) fn bare(self) -> PollReply {
+        let text = [Refusal::UNKNOWN_SID, Refusal::BAD_REQUEST].into_iter().find(|refusal| refusal.code == self.code);
+        let body = text.map_or(self.body, |refusal| Bytes::from_static(refusal.message.as_bytes()));
+        PollReply { content_type: CONTENT_HTML, body, ..self }
+    }
+
+    /// Packets as a script, for a page that polls by script tags and numbered its callback; whatever else as it is.
+    pub(crate) fn for_callback(self, callback: Option<&str>) -> PollReply {
+        match callback {
+            Some(callback) if self.status == StatusCode::OK => {
+                let body = jsonp::script(callback, &String::from_utf8_lossy(&self.body)).into();
+                PollReply { content_type: CONTENT_SCRIPT, body, ..self }
+            }
+            Some(_) | None => self,
+        }
+    }
+
+    /// The answer as HTTP.
+    pub(crate) fn into_response(self) -> Response<Full<Bytes>> {
+        let mut response = Response::new(Full::new(self.body));
+        *response.status_mut() = self.status;
+        let headers = response.headers_mut();
+        headers.insert(header::CONTENT_TYPE, HeaderValue::from_static(self.content_type));
+        headers.insert(header::CACHE_CONTROL, HeaderValue::from_static("no-store"));
+        if self.content_type == CONTENT_SCRIPT {
+            // It is a script and nothing else; and old browsers take one that repeats its address for an attack.
+            headers.insert(header::X_CONTENT_TYPE_OPTIONS, HeaderValue::from_static("nosniff"));
+            headers.insert(header::X_XSS_PROTECTION, HeaderValue::from_static("0"));
+        }
+        response
+    }
+}
+
+impl From<Refusal> for PollReply {
+    fn from(refusal: Refusal) -> PollReply {
+        let body = refusal.body().into_owned().into_bytes().into();
+        let status = StatusCode::from_u16(refusal.status).unwrap_or(StatusCode::BAD_REQUEST);
+        PollReply { status, content_type: CONTENT_JSON, body, code: refusal.code }
+    }
+}

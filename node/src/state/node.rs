@@ -1,0 +1,107 @@
+//! The state that every thread of a node can reach.
+//!
+//! It is built once, before the first thread starts. Each part synchronizes itself, so any thread may use it without waiting.
+
+use std::{net::IpAddr, sync::Arc, time::Instant};
+
+use arc_swap::Guard;
+use bytestring::ByteString;
+use http::Request;
+use mesh::{Mesh, NodeId, View};
+use persistence::{Status, Store};
+use protocol::socket_id;
+
+use super::{
+    admission::{Newcomer, NoPlace, Permits},
+    auth::Gate,
+    health::Health,
+    settings::{Live, Settings},
+    shutdown::Departure,
+    threads::Threads,
+    tombstones::Forgotten,
+};
+use crate::{
+    config::ADMIN_UI_NAMESPACE,
+    metrics::Metrics,
+    util::{
+        names::Names,
+        pressure::{Level, Pressure},
+        sid_keys::SidKeys,
+    },
+};
+
+/// A node's identity, its settings, and the parts that do not depend on the shards.
+pub(crate) struct NodeState {
+    // Identity.
+    pub(crate) node: NodeId,
+    pub(crate) generation: u64,
+    pub(crate) sid_keys: SidKeys,
+
+    // Configuration.
+    pub(crate) live: Live,
+    pub(crate) names: Names,
+
+    // Admission of clients.
+    pub(crate) gate: Gate,
+    pub(crate) permits: Arc<Permits>,
+    pub(crate) pressure: Pressure,
+    pub(crate) departure: Departure,
+
+    // Storage and peers.
+    pub(crate) store: Store,
+    pub(crate) forgotten: Arc<Forgotten>,
+    pub(crate) mesh: Option<Mesh>,
+
+    // Monitoring.
+    pub(crate) metrics: Arc<Metrics>,
+    pub(crate) health: Arc<Health>,
+    pub(crate) threads: Threads,
+}
+
+impl NodeState {
+    /// The settings in force. Looked at again wherever they may have changed: whoever keeps them keeps old ones.
+    pub(crate) fn settings(&self) -> Guard<Arc<Settings>> {
+        self.live.load()
+    }
+
+    /// The id of the socket that an old client calls by this name, wherever it is; `None` if none does.
+    pub(crate) fn by_own_name(&self, name: &str) -> Option<ByteString> {
+        let served = self.settings().config.socketio.allow_eio3;
+        served.then(|| self.sid_keys.find(|key| socket_id::of_own_name(name, key))).flatten().map(ByteString::from)
+    }
+
+    /// Whether a namespace is the Admin UI's: the node alone speaks there.
+    pub(crate) fn is_admin_ui(&self, namespace: &str) -> bool {
+        self.settings().config.admin.ui && namespace == ADMIN_UI_NAMESPACE
+    }
+
+    /// Tells health how the store is.
+    pub(crate) fn note_store(&self) {
+        match self.store.status() {
+            Status::Ok => self.health.set_store(None),
+            Status::Degraded(why) => self.health.set_store(Some(&why)),
+        }
+    }
+
+    /// Admits a new session, unless the node is shutting down, short of memory or at a connection limit.
+    pub(crate) fn admit<T>(&self, address: IpAddr, request: &Request<T>, now: Instant) -> Result<Newcomer, NoPlace> {
+        if !self.departure.is_accepting() {
+            return Err(NoPlace::Stopping);
+        }
+        if self.pressure.level() >= Level::Newcomers {
+            return Err(NoPlace::Memory);
+        }
+        self.permits.admit(address, request, now)
+    }
+
+    /// Open connections of all shards.
+    pub(crate) fn open_connections(&self) -> usize {
+        self.permits.open_connections()
+    }
+}
+
+/// All nodes but this one that may have a seat, by name.
+pub(crate) fn others(view: &View, me: NodeId) -> impl Iterator<Item = (NodeId, String)> {
+    let members = view.members.iter().chain(&view.outside).filter(move |member| member.node != me);
+    members.filter(|member| member.state != mesh::MemberState::Down).map(|member| (member.node, member.name.clone()))
+}
