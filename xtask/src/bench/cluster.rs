@@ -19,11 +19,11 @@ const IDLE_MESH: Figure = Figure { heading: "µs/s when idle", place: "/mesh/idl
 const STEADY: &[Figure] = &[P50, P99, LOCAL, REMOTE, CPU, LOST, ORDERS, MESH, IDLE_MESH];
 
 pub(super) static CONTEST: Contest = Contest {
-    title: "Benchmarks of a cluster",
-    about: "Three servers, their Redis if they need one, and the generator share the machine. Members of one room are spread \
-            over the servers, and so are three publishers. `starling` keeps a second copy of every message and one order for \
-            all members; `orders` counts how many there were. What Redis uses counts. The last two figures are those of \
-            threads called `mesh`: what a message costs them, and what those of one idle node use.",
+    title: "Cluster benchmarks",
+    about: "Three servers, their Redis if they need one, and the load generator share one machine. The members of \
+            one room and three publishers are spread over the servers. `starling` replicates every message. `orders` \
+            is the number of different message orders that members observed. CPU time includes Redis. The two `µs` \
+            columns are the CPU time of Starling's mesh threads per message, and of one idle node's mesh thread.",
     file: "docs/benchmarks-cluster.md",
     options: " --cluster",
     scenarios: SCENARIOS,
@@ -59,7 +59,7 @@ const SCENARIOS: &[Scenario] = &[
     },
     Scenario {
         name: "saturated",
-        shows: "the same room, each publisher with sixteen messages on the way at any time",
+        shows: "the same room, each publisher with sixteen messages in flight",
         peers: &[],
         sharing: Sharing::Alone,
         load: &[

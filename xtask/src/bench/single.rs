@@ -29,12 +29,12 @@ const FOUND: &[Figure] = &[
 
 pub(super) static CONTEST: Contest = Contest {
     title: "Benchmarks",
-    about: "Server on core 0, generator on core 1, loopback. `floor-write` is a small program that writes the same \
-            ready-made bytes to every member, one write per delivery: what the machine can do with one write per delivery. \
-            `starling` stamps an order, keeps history and acks each publish meanwhile, the others do not; with `history off` it keeps none, \
-            with `recovery` its clients can come back to their sessions, and each message says how far its member has got. \
-            `nats` speaks a protocol of its own over TCP. The store has figures of its own: \
-            [benchmarks-store.md](benchmarks-store.md), and so have three servers: [benchmarks-cluster.md](benchmarks-cluster.md).",
+    about: "The server runs on core 0 and the load generator on core 1, over loopback. `floor-write` is a baseline \
+            that only writes prepared bytes, with one system call per delivery. Only `starling` stores history and \
+            acknowledges each publish; its variants turn `history` or `acks` off, or connection state `recovery` on. \
+            `nats` uses its own protocol over TCP. In a *time-sliced* run all servers are under load together and \
+            alternate on the core within each second, which cancels changes in the machine's speed. See also the \
+            benchmarks of [a cluster](benchmarks-cluster.md) and of [the store](benchmarks-store.md).",
     file: "docs/benchmarks.md",
     options: "",
     scenarios: SCENARIOS,
@@ -131,7 +131,7 @@ const SCENARIOS: &[Scenario] = &[
     },
     Scenario {
         name: "S3 one outstanding",
-        shows: "one room of 1,000 members, the next message when the last member has the one before",
+        shows: "one room of 1,000 members, one message in flight",
         peers: &[FLOOR, SOCKETIOXIDE, UWEBSOCKETS, NATS, STARLING],
         sharing: Sharing::Alone,
         load: &["run", "broadcast", "--members", "1000", "--outstanding", "1", "--duration", "4s"],
@@ -139,7 +139,7 @@ const SCENARIOS: &[Scenario] = &[
     },
     Scenario {
         name: "S3 in slices",
-        shows: "the same, but the servers take turns within each second; the second floor shows the error of that",
+        shows: "the same, time-sliced; the second baseline shows the measurement error",
         peers: &[FLOOR, SOCKETIOXIDE, UWEBSOCKETS, CONTROL, STARLING],
         sharing: Sharing::Sliced,
         load: &["run", "broadcast", "--members", "1000", "--outstanding", "1", "--duration", "30s"],
@@ -147,7 +147,7 @@ const SCENARIOS: &[Scenario] = &[
     },
     Scenario {
         name: "S3 sixteen outstanding",
-        shows: "one room of 1,000 members, sixteen messages on the way at any time",
+        shows: "one room of 1,000 members, sixteen messages in flight",
         peers: &[FLOOR, SOCKET_IO, SOCKETIOXIDE, UWEBSOCKETS, NATS, STARLING, NO_HISTORY, RECOVERY],
         sharing: Sharing::Alone,
         load: &["run", "broadcast", "--members", "1000", "--outstanding", "16", "--duration", "4s"],
@@ -155,7 +155,7 @@ const SCENARIOS: &[Scenario] = &[
     },
     Scenario {
         name: "S3 sixteen in slices",
-        shows: "the same, but the servers take turns within each second",
+        shows: "the same, time-sliced",
         peers: &[SOCKET_IO, SOCKETIOXIDE, UWEBSOCKETS, STARLING, NO_HISTORY],
         sharing: Sharing::Sliced,
         load: &["run", "broadcast", "--members", "1000", "--outstanding", "16", "--duration", "20s"],
@@ -163,7 +163,7 @@ const SCENARIOS: &[Scenario] = &[
     },
     Scenario {
         name: "S3 sixteen publishers",
-        shows: "the same in slices, but each of the sixteen messages has a publisher of its own",
+        shows: "the same, time-sliced, with one publisher per message in flight",
         peers: &[SOCKETIOXIDE, UWEBSOCKETS, STARLING],
         sharing: Sharing::Sliced,
         load: &[
@@ -182,7 +182,7 @@ const SCENARIOS: &[Scenario] = &[
     },
     Scenario {
         name: "burst of 100",
-        shows: "one room of 1,000 members, a hundred messages on the way at any time",
+        shows: "one room of 1,000 members, a hundred messages in flight",
         peers: &[SOCKETIOXIDE, UWEBSOCKETS, NATS, STARLING],
         sharing: Sharing::Alone,
         load: &["run", "broadcast", "--members", "1000", "--outstanding", "100", "--duration", "4s"],
@@ -190,7 +190,7 @@ const SCENARIOS: &[Scenario] = &[
     },
     Scenario {
         name: "burst of 400",
-        shows: "one room of 1,000 members, four hundred messages on the way at any time",
+        shows: "one room of 1,000 members, four hundred messages in flight",
         peers: &[SOCKETIOXIDE, UWEBSOCKETS, NATS, STARLING],
         sharing: Sharing::Alone,
         load: &["run", "broadcast", "--members", "1000", "--outstanding", "400", "--duration", "4s"],
@@ -198,7 +198,7 @@ const SCENARIOS: &[Scenario] = &[
     },
     Scenario {
         name: "S4",
-        shows: "1,000 rooms of 10 members, 64 of them with a message on the way at any time",
+        shows: "1,000 rooms of 10 members, 64 of them with a message in flight",
         peers: &[FLOOR, SOCKET_IO, SOCKETIOXIDE, UWEBSOCKETS, STARLING, NO_HISTORY],
         sharing: Sharing::Alone,
         load: &small_rooms("4s"),
@@ -206,7 +206,7 @@ const SCENARIOS: &[Scenario] = &[
     },
     Scenario {
         name: "S4 in slices",
-        shows: "the same, but the servers take turns within each second",
+        shows: "the same, time-sliced",
         peers: &[FLOOR, STARLING, NO_HISTORY, UNACKED, BARE],
         sharing: Sharing::Sliced,
         load: &small_rooms("30s"),
@@ -222,7 +222,7 @@ const SCENARIOS: &[Scenario] = &[
     },
     Scenario {
         name: "Idle",
-        shows: "10,000 members of 1,000 rooms who say nothing, 55 seconds; all servers at the same time, once",
+        shows: "10,000 idle members of 1,000 rooms for 55 seconds; all servers run together, once",
         // The others send no heartbeats, or not as often.
         peers: &[SOCKET_IO, SOCKETIOXIDE, UWEBSOCKETS, STARLING],
         sharing: Sharing::Together,
