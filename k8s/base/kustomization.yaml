@@ -1,5 +1,5 @@
-# Starling on Kubernetes: `kubectl apply -k k8s/base`, after making the Secret (docs/how-to/kubernetes.md).
-# Plain resources; what differs between clusters belongs in an overlay.
+# Starling on Kubernetes. Create the Secret first (docs/how-to/kubernetes.md), then run `kubectl apply -k k8s/base`.
+# Cluster-specific settings belong in an overlay.
 apiVersion: kustomize.config.k8s.io/v1beta1
 kind: Kustomization
 
@@ -9,7 +9,7 @@ resources:
   - statefulset.yaml
   - pod-disruption-budget.yaml
 
-# The generated name ends in a hash of the content: a changed configuration rolls the pods by itself.
+# The generated name includes a content hash, so a changed configuration triggers a rolling update.
 configMapGenerator:
   - name: starling-config
     files:

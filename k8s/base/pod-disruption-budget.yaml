@@ -1,11 +1,11 @@
-# One node at a time: the others hold its rooms.
+# The cluster tolerates the loss of one node at a time.
 apiVersion: policy/v1
 kind: PodDisruptionBudget
 metadata:
   name: starling
 spec:
   maxUnavailable: 1
-  # A pod that crashes anyway must not keep its machine from being drained.
+  # A crash-looping pod must not block a machine drain.
   unhealthyPodEvictionPolicy: AlwaysAllow
   selector:
     matchLabels: {}

@@ -1,12 +1,11 @@
-# How nodes find each other. Clients never use it.
+# Peer discovery. Clients do not use this service.
 apiVersion: v1
 kind: Service
 metadata:
   name: starling-headless
 spec:
   clusterIP: None
-  # A node is ready only after it looked for the others; if pods that are not ready were hidden, a cold start of all
-  # of them would wait for ever.
+  # A node becomes ready only after discovery, so a cold start needs the addresses of unready pods.
   publishNotReadyAddresses: true
   ports:
     - name: mesh

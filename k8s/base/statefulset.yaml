@@ -3,20 +3,20 @@ kind: StatefulSet
 metadata:
   name: starling
 spec:
-  # Three: the smallest number that tells a crash from a cut.
+  # Failover needs two of three votes.
   replicas: 3
   # The governing service: gives each pod its DNS name.
   serviceName: starling-headless
-  # Gossip needs no order, so a cold start takes as long as one pod. Updates stay one at a time either way.
+  # Nodes can start in any order. Updates still replace one pod at a time.
   podManagementPolicy: Parallel
-  # Keeps a rolling update from outrunning the wave of clients that reconnect.
+  # Lets clients reconnect before a rolling update stops the next pod.
   minReadySeconds: 10
   updateStrategy:
     type: RollingUpdate
     rollingUpdate:
       # 0 updates all pods; a canary overlay raises it.
       partition: 0
-  # History is the only state. A pod that comes back on an old volume treats it as a stale copy.
+  # History is the only state. A pod that returns with an old volume treats it as a stale replica.
   persistentVolumeClaimRetentionPolicy:
     whenDeleted: Retain
     whenScaled: Retain
@@ -31,7 +31,7 @@ spec:
       terminationGracePeriodSeconds: 120
       # A service called `starling` would inject STARLING_PORT and the like into every pod of the namespace.
       enableServiceLinks: false
-      # The node asks the API server for nothing.
+      # The node does not use the Kubernetes API.
       automountServiceAccountToken: false
       securityContext:
         # Passes the "restricted" Pod Security Standard. The numeric user is the image's.
@@ -39,11 +39,12 @@ spec:
         runAsUser: 10001
         runAsGroup: 10001
         fsGroup: 10001
-        # Without it every start walks the whole volume to change owners.
+        # Avoids a recursive chown of the volume at every start.
         fsGroupChangePolicy: OnRootMismatch
         seccompProfile:
           type: RuntimeDefault
-      # Spread over zones and machines where possible; a wish, not a condition, so that a small cluster can run it.
+      # Spread over zones and machines where possible. This is a preference, so that small clusters can schedule the
+      # pods.
       topologySpreadConstraints:
         - maxSkew: 1
           topologyKey: topology.kubernetes.io/zone
@@ -71,7 +72,7 @@ spec:
               valueFrom:
                 fieldRef:
                   fieldPath: status.podIP
-            # Peers dial the pod itself: no proxy and no connection tracking between nodes.
+            # Peers connect directly to the pod IP, without a proxy or connection tracking.
             - name: STARLING_CLUSTER__ADVERTISE
               value: "$(POD_IP):3002"
           ports:
@@ -87,22 +88,22 @@ spec:
             - name: mesh
               containerPort: 3002
               protocol: UDP
-          # Up to two minutes for opening and recovering the store; asks for no peers, see service-headless.yaml.
+          # Allows two minutes for store recovery. It does not depend on peers.
           startupProbe:
             httpGet:
               path: /startupz
               port: admin
             periodSeconds: 1
             failureThreshold: 120
-          # Listening, store writable, not draining. Losing peers later does not flip it: a partition must not empty
-          # the service.
+          # Ready means listening, store writable and not draining. Losing peers does not fail it, because a partition
+          # must not empty the service.
           readinessProbe:
             httpGet:
               path: /readyz
               port: admin
             periodSeconds: 2
             failureThreshold: 2
-          # Only "the threads still turn": no dependency, no lock.
+          # Checks only that the threads are running.
           livenessProbe:
             httpGet:
               path: /livez
@@ -111,8 +112,8 @@ spec:
             failureThreshold: 3
           lifecycle:
             preStop:
-              # Time for endpoints to forget the pod before SIGTERM starts the drain. Native sleep (on by default since
-              # Kubernetes 1.30), because the image has no shell.
+              # Lets endpoints remove the pod before SIGTERM starts the drain. Uses the native sleep action (Kubernetes
+              # 1.30), because the image has no shell.
               sleep:
                 seconds: 5
           resources:
@@ -140,11 +141,11 @@ spec:
         - name: config
           configMap:
             name: starling-config
-        # A directory, not a subPath: a file mounted by subPath never sees an update.
+        # Mounted as a directory, because subPath mounts receive no updates.
         - name: cluster-key
           secret:
             secretName: starling-cluster-key
-            # Readable by the group that fsGroup sets, by nobody else.
+            # Readable only by the fsGroup.
             defaultMode: 0440
   volumeClaimTemplates:
     - metadata:

@@ -1,5 +1,5 @@
-# AWS Application Load Balancer, by the AWS Load Balancer Controller. It asks for readiness on the admin port: with the network
-# policy of production, let the balancer's subnets reach that port (an ipBlock beside `monitoring`).
+# AWS Application Load Balancer, with the AWS Load Balancer Controller. Health checks use the admin port: in the
+# production network policy, add an ipBlock for the balancer's subnets beside `monitoring`.
 apiVersion: networking.k8s.io/v1
 kind: Ingress
 metadata:
@@ -9,13 +9,13 @@ metadata:
     app.kubernetes.io/part-of: starling
   annotations:
     alb.ingress.kubernetes.io/scheme: internet-facing
-    # To the pods themselves, without a second balancer on the way.
+    # Routes directly to the pods.
     alb.ingress.kubernetes.io/target-type: ip
     alb.ingress.kubernetes.io/listen-ports: '[{"HTTPS": 443}]'
     alb.ingress.kubernetes.io/certificate-arn: arn:aws:acm:REGION:ACCOUNT:certificate/ID
-    # Longer than any silence between two heartbeats, which is 45 seconds.
+    # Longer than the 45 s heartbeat interval and timeout.
     alb.ingress.kubernetes.io/load-balancer-attributes: idle_timeout.timeout_seconds=120
-    # A pod that stops goes on serving what it has for as long as its drain takes. The emptiest node gets who comes.
+    # Keeps connections open during a drain, and sends new ones to the least loaded node.
     alb.ingress.kubernetes.io/target-group-attributes: >-
       deregistration_delay.timeout_seconds=120,load_balancing.algorithm.type=least_outstanding_requests
     alb.ingress.kubernetes.io/healthcheck-port: "3001"
@@ -28,7 +28,7 @@ spec:
     - host: chat.example.com
       http:
         paths:
-          # Nothing else of a node is for the public.
+          # Expose only the Socket.IO path.
           - path: /socket.io/
             pathType: Prefix
             backend:

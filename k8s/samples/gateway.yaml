@@ -1,4 +1,4 @@
-# Gateway API (Envoy Gateway, Istio, Traefik and others). GKE refuses routes with `timeouts`: gke.yaml is for it.
+# Gateway API (Envoy Gateway, Istio, Traefik and others). GKE refuses routes with `timeouts`; use gke.yaml there.
 apiVersion: gateway.networking.k8s.io/v1
 kind: HTTPRoute
 metadata:
@@ -13,7 +13,7 @@ spec:
   hostnames: [chat.example.com]
   rules:
     - matches:
-        # Nothing else of a node is for the public.
+        # Expose only the Socket.IO path.
         - path:
             type: PathPrefix
             value: /socket.io/

@@ -1,7 +1,6 @@
-# Google Kubernetes Engine, by its Gateway controller. It refuses routes with `timeouts`, so the time that a WebSocket may last is
-# said to the balancer by a policy of Google's own. Readiness is asked for on the admin port: with the network policy of
-# production, let Google's health checks reach that port (an ipBlock for 35.191.0.0/16 and one for 130.211.0.0/22 beside
-# `monitoring`).
+# GKE Gateway controller. It refuses routes with `timeouts`, so a GKE policy sets the WebSocket timeout. Health checks
+# use the admin port: in the production network policy, add ipBlocks for 35.191.0.0/16 and 130.211.0.0/22 beside
+# `monitoring`.
 apiVersion: gateway.networking.k8s.io/v1
 kind: HTTPRoute
 metadata:
@@ -16,7 +15,7 @@ spec:
   hostnames: [chat.example.com]
   rules:
     - matches:
-        # Nothing else of a node is for the public.
+        # Expose only the Socket.IO path.
         - path:
             type: PathPrefix
             value: /socket.io/
@@ -37,10 +36,10 @@ spec:
     kind: Service
     name: starling
   default:
-    # A WebSocket is one request. Without this it is cut after 30 seconds, whatever is said on it.
+    # Without this, WebSockets are closed after 30 s, even active ones.
     timeoutSec: 86400
     connectionDraining:
-      # A pod that stops goes on serving what it has for as long as its drain takes.
+      # Keeps connections open during a drain.
       drainingTimeoutSec: 120
 ---
 apiVersion: networking.gke.io/v1

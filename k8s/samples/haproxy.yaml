@@ -1,5 +1,5 @@
-# HAProxy Kubernetes Ingress Controller of HAProxy Technologies. Its defaults suit: 50 seconds for an answer, an hour for a silent
-# WebSocket (timeout-tunnel, which only its ConfigMap can change).
+# HAProxy Technologies' Kubernetes Ingress Controller. Its default timeouts are sufficient: 50 s for a response, and an
+# hour for an idle WebSocket (timeout-tunnel, set only in its ConfigMap).
 apiVersion: networking.k8s.io/v1
 kind: Ingress
 metadata:
@@ -8,7 +8,7 @@ metadata:
     app.kubernetes.io/name: starling
     app.kubernetes.io/part-of: starling
   annotations:
-    # Who is sent away by a rolling update goes to the emptiest node, and is not sent away again.
+    # Reconnecting clients go to the restarted node, so a rolling update moves each client only once.
     haproxy.org/load-balance: leastconn
 spec:
   ingressClassName: haproxy
@@ -19,7 +19,7 @@ spec:
     - host: chat.example.com
       http:
         paths:
-          # Nothing else of a node is for the public.
+          # Expose only the Socket.IO path.
           - path: /socket.io/
             pathType: Prefix
             backend:

@@ -1,5 +1,5 @@
-# NGINX Ingress Controller of F5 (annotations nginx.org). The community's ingress-nginx, whose annotations begin with
-# nginx.ingress.kubernetes.io, is not maintained any more; there WebSockets and unbuffered answers are the default.
+# F5's NGINX Ingress Controller (nginx.org annotations). The community's ingress-nginx (nginx.ingress.kubernetes.io) is
+# no longer maintained; it passes WebSockets and unbuffered responses by default.
 apiVersion: networking.k8s.io/v1
 kind: Ingress
 metadata:
@@ -8,16 +8,16 @@ metadata:
     app.kubernetes.io/name: starling
     app.kubernetes.io/part-of: starling
   annotations:
-    # Without it the request to upgrade is not passed on, and clients stay with polling.
+    # Without this, upgrades are not forwarded and clients keep polling.
     nginx.org/websocket-services: starling
-    # A poll waits for what there is; it must not wait in a buffer.
+    # Do not delay poll responses.
     nginx.org/proxy-buffering: "False"
-    # Longer than any silence between two heartbeats, which is 45 seconds.
+    # Longer than the 45 s heartbeat interval and timeout.
     nginx.org/proxy-read-timeout: 60s
     nginx.org/proxy-send-timeout: 60s
-    # Who is sent away by a rolling update goes to the emptiest node, and is not sent away again.
+    # Reconnecting clients go to the restarted node, so a rolling update moves each client only once.
     nginx.org/lb-method: least_conn
-    # A node that stops refuses new sessions with 503, and nothing was done there: the next node takes them.
+    # A draining node refuses new sessions with 503 and no side effects, so retry on the next node.
     nginx.org/proxy-next-upstream: error timeout http_503
 spec:
   ingressClassName: nginx
@@ -28,7 +28,7 @@ spec:
     - host: chat.example.com
       http:
         paths:
-          # Nothing else of a node is for the public.
+          # Expose only the Socket.IO path.
           - path: /socket.io/
             pathType: Prefix
             backend:

@@ -1,12 +1,12 @@
-# AWS Network Load Balancer, by the AWS Load Balancer Controller: passes bytes on and says by the PROXY protocol whose they are.
-# Nodes must expect that, or they refuse everybody. In the pods' configuration:
+# AWS Network Load Balancer with the PROXY protocol, using the AWS Load Balancer Controller.
+# The nodes refuse all connections unless their configuration has:
 #
 #   [server]
 #   trusted_proxies = ["10.0.0.0/16"]    # the subnets of the balancer
 #   proxy_protocol = true
 #
-# With the network policy of production, let these subnets reach the admin port too, where it asks for readiness. TLS ends at the
-# node: add the component `tls`.
+# Health checks use the admin port, so allow these subnets in the production network policy. TLS terminates at the node:
+# add the `tls` component.
 apiVersion: v1
 kind: Service
 metadata:
@@ -16,10 +16,10 @@ metadata:
     app.kubernetes.io/part-of: starling
   annotations:
     service.beta.kubernetes.io/aws-load-balancer-scheme: internet-facing
-    # To the pods themselves, without a second balancer on the way.
+    # Routes directly to the pods.
     service.beta.kubernetes.io/aws-load-balancer-nlb-target-type: ip
     service.beta.kubernetes.io/aws-load-balancer-proxy-protocol: "*"
-    # A pod that stops goes on serving what it has for as long as its drain takes.
+    # Keeps connections open during a drain.
     service.beta.kubernetes.io/aws-load-balancer-target-group-attributes: deregistration_delay.timeout_seconds=120
     service.beta.kubernetes.io/aws-load-balancer-healthcheck-protocol: http
     service.beta.kubernetes.io/aws-load-balancer-healthcheck-port: "3001"

@@ -1,4 +1,4 @@
-# Traefik: passes WebSockets on and buffers nothing by default, so there is nothing to set.
+# Traefik passes WebSockets and does not buffer by default, so it needs no annotations.
 apiVersion: networking.k8s.io/v1
 kind: Ingress
 metadata:
@@ -15,7 +15,7 @@ spec:
     - host: chat.example.com
       http:
         paths:
-          # Nothing else of a node is for the public.
+          # Expose only the Socket.IO path.
           - path: /socket.io/
             pathType: Prefix
             backend:

@@ -10,32 +10,32 @@ spec:
     apiVersion: apps/v1
     kind: StatefulSet
     name: starling
-  # Three: the smallest number that tells a crash from a cut. Also what a first apply begins with.
+  # Failover needs two of three votes. This is also the initial size.
   minReplicas: 3
   maxReplicas: 10
   metrics:
-    # Connections, not CPU: idle clients take memory and descriptors, and hardly any processor time.
+    # Scales by connections, because idle clients use memory and descriptors but almost no CPU.
     - type: Pods
       pods:
         metric:
           name: starling_connections
         target:
           type: AverageValue
-          # Three fifths of limits.connections (20,000), so that the others can take the clients of a node that is lost.
+          # 60 % of limits.connections (20,000), which leaves room for the clients of a failed node.
           averageValue: "12000"
   behavior:
     scaleUp:
-      # Not for the wave of one restart, which is over in seconds.
+      # Ignores the brief spike that a restart causes.
       stabilizationWindowSeconds: 30
       policies:
         - type: Percent
           value: 100
           periodSeconds: 60
     scaleDown:
-      # Every pod that goes sends its clients away, so only after ten quiet minutes.
+      # Removing a pod disconnects its clients, so wait ten minutes.
       stabilizationWindowSeconds: 600
       policies:
-        # One at a time, with time for its drain and for slots to have two copies again.
+        # One pod at a time, with time to drain and to restore replicas.
         - type: Pods
           value: 1
           periodSeconds: 300

@@ -1,5 +1,4 @@
-# As many nodes as the clients need. Needs the metric `starling_connections` of pods in the custom metrics API, for which
-# prometheus-adapter.yaml beside this file has the rule.
+# Autoscaling by connections. Needs `starling_connections` in the custom metrics API; see prometheus-adapter.yaml.
 apiVersion: kustomize.config.k8s.io/v1alpha1
 kind: Component
 
@@ -7,7 +6,7 @@ resources:
   - autoscaler.yaml
 
 patches:
-  # Or every `kubectl apply` would set the number back.
+  # Otherwise every `kubectl apply` would reset the replica count.
   - target: {kind: StatefulSet, name: starling}
     patch: |-
       - op: remove

@@ -1,5 +1,4 @@
-# Values for the Helm chart of prometheus-adapter: offers `starling_connections` of each pod to autoscalers. The series has one
-# line for each transport, so they are added up.
+# Helm values for prometheus-adapter. They expose each pod's `starling_connections`, summed over transports.
 rules:
   custom:
     - seriesQuery: starling_connections{namespace!="",pod!=""}

@@ -11,12 +11,11 @@ spec:
       app.kubernetes.io/name: starling
   policyTypes: ["Ingress", "Egress"]
   ingress:
-    # Clients come from everywhere, through whatever balancer there is.
+    # The client port is open to all sources.
     - ports:
         - port: http
           protocol: TCP
-    # Metrics and the HTTP API: Prometheus, and pods that say of themselves that they use it. The kubelet's probes come from
-    # the pod's own machine, which plugins let through.
+    # The admin port is open to Prometheus and to labelled pods. Network plugins always admit the kubelet's probes.
     - from:
         - namespaceSelector:
             matchLabels:
@@ -27,7 +26,7 @@ spec:
       ports:
         - port: admin
           protocol: TCP
-    # Nodes among themselves, nobody else.
+    # The mesh port is open only to other nodes.
     - from:
         - podSelector:
             matchLabels:
@@ -44,10 +43,10 @@ spec:
       ports:
         - port: mesh
           protocol: UDP
-    # To the name server, wherever it is: some clusters have one on each machine.
+    # DNS to any destination, because some clusters run a resolver on each machine.
     - ports:
         - port: 53
           protocol: UDP
         - port: 53
           protocol: TCP
-    # Add what you configure: [backend], [bridge.redis], a URL in auth.jwt.jwks.
+    # Add rules for [backend], [bridge.redis] and auth.jwt.jwks if you use them.

@@ -1,5 +1,5 @@
-# For each alert one case in which it fires and one in which it must not. Each case says which alerts fire, all of them.
-# Run by `cargo xtask test --only k8s`, which takes the groups out of alerts.yaml for promtool.
+# Each alert has one case in which it fires and one in which it must not. A case lists all alerts that fire.
+# `cargo xtask test --only k8s` extracts the groups of alerts.yaml and runs these cases with promtool.
 rule_files: [alerts.json]
 evaluation_interval: 1m
 

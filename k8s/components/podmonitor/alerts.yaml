@@ -1,8 +1,6 @@
-# What wakes somebody up, and what can wait until morning (severity). Each has its section in docs/how-to/runbook.md, and in
-# alerts.test.yaml a case in which it fires and one in which it must not.
+# Alerts. Each has a section in docs/how-to/runbook.md and two cases in alerts.test.yaml.
 #
-# Sums are by namespace, so that two clusters are not taken for one; outside Kubernetes there is no such label, and they are
-# over all nodes that Prometheus sees.
+# Sums are by namespace, to keep clusters apart. Outside Kubernetes that label is absent, and they cover all nodes.
 apiVersion: monitoring.coreos.com/v1
 kind: PrometheusRule
 metadata:
@@ -19,28 +17,28 @@ spec:
           for: 2m
           labels: {severity: critical}
           annotations:
-            summary: "{{ $labels.instance }} does not answer"
+            summary: "{{ $labels.instance }} cannot be scraped"
             runbook: docs/how-to/runbook.md#starlingnodedown
 
         - alert: StarlingClusterSplit
-          # Every slot has one owner, in each part of the cluster.
+          # Each side of a partition owns all slots.
           expr: sum by (namespace) (starling_slots_owned) > 4096
-          # A node that goes or comes is known to all within seconds.
+          # Membership changes converge within seconds.
           for: 1m
           labels: {severity: critical}
           annotations:
-            summary: "nodes do not see each other: {{ $value }} slots are owned, there are 4096"
+            summary: "the cluster is partitioned: {{ $value }} slots are owned, out of 4096"
             runbook: docs/how-to/runbook.md#starlingclustersplit
 
         - alert: StarlingSlotsAtRisk
-          # Two nodes cannot tell a crash from a cut, and one has nobody to hold a copy: there it is no news.
+          # Clusters of one or two nodes are never safe, so they do not alert.
           expr: |
             sum by (namespace) (starling_slots_single_copy) > 0
             and count by (namespace) (starling_build_info) >= 3
           for: 2m
           labels: {severity: critical}
           annotations:
-            summary: "{{ $value }} slots are on one node only: do not restart anything"
+            summary: "{{ $value }} slots have a single copy: do not restart any node"
             runbook: docs/how-to/runbook.md#starlingslotsatrisk
 
         - alert: StarlingLinkDown
@@ -52,13 +50,13 @@ spec:
             runbook: docs/how-to/runbook.md#starlinglinkdown
 
         - alert: StarlingMessagesDropped
-          # Not what volatile messages may lose, nor what a slow client loses with its connection.
+          # Excludes volatile messages, and messages dropped with a slow client's connection.
           expr: sum without (reason) (rate(starling_dropped_total{reason=~"mailbox|mesh|store"}[2m])) > 0
-          # A node that was lost takes what was on its way to it along; that is over at once.
+          # A node failure causes a brief spike.
           for: 5m
           labels: {severity: critical}
           annotations:
-            summary: "{{ $labels.instance }} gives up {{ $value | humanize }} messages a second"
+            summary: "{{ $labels.instance }} drops {{ $value | humanize }} messages a second"
             runbook: docs/how-to/runbook.md#starlingmessagesdropped
 
         - alert: StarlingStoreClosed
@@ -76,28 +74,28 @@ spec:
             or increase(starling_store_damaged_sections_total[15m]) > 0
           labels: {severity: warning}
           annotations:
-            summary: "the disk of {{ $labels.instance }} fails or gave back something else than was written"
+            summary: "the store of {{ $labels.instance }} had I/O errors or corrupt data"
             runbook: docs/how-to/runbook.md#starlingstoreerrors
 
         - alert: StarlingDiskFills
-          # Both within a day: all that is free, and what is free beyond what the store may still take. A young store uses up only
-          # the first, and stops at store.max_bytes.
+          # Both must run out within a day: the free space, and the free space beyond what the store may still use. A
+          # new store consumes only the first, and stops at store.max_bytes.
           expr: |
             predict_linear(starling_store_free_bytes[6h], 86400) < 0
             and predict_linear((starling_store_free_bytes + starling_store_disk_bytes - starling_store_limit_bytes)[6h:5m], 86400) < 0
           for: 30m
           labels: {severity: warning}
           annotations:
-            summary: "the volume of {{ $labels.instance }} is full within a day at this rate"
+            summary: "the volume of {{ $labels.instance }} will be full within a day"
             runbook: docs/how-to/runbook.md#starlingdiskfills
 
         - alert: StarlingReplicationLag
-          # A message is shown when its second copy is there: usually after a millisecond.
+          # Replication normally takes about a millisecond.
           expr: starling_history_replication_lag_seconds > 1
           for: 2m
           labels: {severity: critical}
           annotations:
-            summary: "messages of {{ $labels.instance }} wait {{ $value | humanizeDuration }} for their second copy, and nobody sees them until then"
+            summary: "replication on {{ $labels.instance }} lags by {{ $value | humanizeDuration }}"
             runbook: docs/how-to/runbook.md#starlingreplicationlag
 
         - alert: StarlingRefusesClients
@@ -106,7 +104,7 @@ spec:
           for: 3m
           labels: {severity: critical}
           annotations:
-            summary: "{{ $labels.instance }} is full and refuses newcomers"
+            summary: "{{ $labels.instance }} is full and refuses new clients"
             runbook: docs/how-to/runbook.md#starlingrefusesclients
 
         - alert: StarlingNearlyFull
@@ -114,16 +112,16 @@ spec:
           for: 10m
           labels: {severity: warning}
           annotations:
-            summary: "{{ $labels.instance }} has {{ $value | humanizePercentage }} of the connections that it may have"
+            summary: "{{ $labels.instance }} is at {{ $value | humanizePercentage }} of its connection limit"
             runbook: docs/how-to/runbook.md#starlingnearlyfull
 
         - alert: StarlingFewDescriptors
-          # Others serve figures of these names too.
+          # Other programs export these metric names too.
           expr: process_open_fds / process_max_fds > 0.8 and on (job, instance) starling_build_info
           for: 5m
           labels: {severity: warning}
           annotations:
-            summary: "{{ $labels.instance }} uses {{ $value | humanizePercentage }} of the files that it may open"
+            summary: "{{ $labels.instance }} is at {{ $value | humanizePercentage }} of its open-file limit"
             runbook: docs/how-to/runbook.md#starlingfewdescriptors
 
         - alert: StarlingMemoryPressure
@@ -131,7 +129,7 @@ spec:
           for: 2m
           labels: {severity: warning}
           annotations:
-            summary: "{{ $labels.instance }} is short of memory and gives things up (step {{ $value }} of 5)"
+            summary: "{{ $labels.instance }} is low on memory and sheds load (level {{ $value }} of 5)"
             runbook: docs/how-to/runbook.md#starlingmemorypressure
 
         - alert: StarlingSlowDeliveries
@@ -148,11 +146,11 @@ spec:
           for: 5m
           labels: {severity: warning}
           annotations:
-            summary: "a thread of {{ $labels.instance }} is {{ $value | humanizeDuration }} late"
+            summary: "an event loop of {{ $labels.instance }} lags by {{ $value | humanizeDuration }}"
             runbook: docs/how-to/runbook.md#starlingoverloaded
 
         - alert: StarlingUnevenConnections
-          # Among few clients chance is uneven too.
+          # Small numbers of clients are uneven by chance.
           expr: |
             max by (namespace) (sum without (transport) (starling_connections))
             > 1.5 * avg by (namespace) (sum without (transport) (starling_connections))
@@ -164,27 +162,27 @@ spec:
             runbook: docs/how-to/runbook.md#starlingunevenconnections
 
         - alert: StarlingReconnects
-          # One in fifty every second: everybody once a minute.
+          # 2 % a second means that each client reconnects about once a minute.
           expr: |
             sum by (namespace) (rate(starling_connections_opened_total[5m]))
             > 0.02 * sum by (namespace) (starling_connections)
             and sum by (namespace) (rate(starling_connections_opened_total[5m])) > 10
-          # Longer than a rolling update of a few nodes stirs things up.
+          # Longer than a rolling update of a few nodes.
           for: 10m
           labels: {severity: warning}
           annotations:
-            summary: "{{ $value | humanize }} connections a second are opened: clients come back in circles"
+            summary: "clients reconnect repeatedly: {{ $value | humanize }} new connections a second"
             runbook: docs/how-to/runbook.md#starlingreconnects
 
         - alert: StarlingSlowConsumers
-          # One in a hundred within a quarter of an hour; now and then one is a phone in a tunnel.
+          # 1 % within 15 minutes. Occasional slow clients are normal.
           expr: |
             increase(starling_slow_consumers_closed_total[15m]) > 0.01 * sum without (transport) (starling_connections)
             and increase(starling_slow_consumers_closed_total[15m]) > 10
           for: 5m
           labels: {severity: warning}
           annotations:
-            summary: "{{ $labels.instance }} cut off {{ $value | humanize }} clients that read too slowly"
+            summary: "{{ $labels.instance }} disconnected {{ $value | humanize }} slow clients"
             runbook: docs/how-to/runbook.md#starlingslowconsumers
 
         - alert: StarlingHandshakeErrors
@@ -192,20 +190,20 @@ spec:
             sum by (namespace) (rate(starling_handshake_errors_total[5m]))
             > 0.1 * sum by (namespace) (rate(starling_connections_opened_total[5m]))
             and sum by (namespace) (rate(starling_handshake_errors_total[5m])) > 1
-          # Clients of a node that was lost are told once that their session is unknown.
+          # After a node failure, each of its clients gets one "Session ID unknown".
           for: 10m
           labels: {severity: warning}
           annotations:
-            summary: "{{ $value | humanize }} requests a second are refused at the handshake, one for ten that are not or more"
+            summary: "{{ $value | humanize }} handshakes a second are refused, at least one per ten new connections"
             runbook: docs/how-to/runbook.md#starlinghandshakeerrors
 
         - alert: StarlingDrainStuck
-          # A stop takes as long as [drain] says, which is a minute and a half unless you changed it.
+          # With these manifests, a drain takes about a minute and a half.
           expr: starling_draining == 1
           for: 5m
           labels: {severity: warning}
           annotations:
-            summary: "{{ $labels.instance }} has been stopping for five minutes"
+            summary: "{{ $labels.instance }} has been draining for five minutes"
             runbook: docs/how-to/runbook.md#starlingdrainstuck
 
         - alert: StarlingCertificateExpires
@@ -213,7 +211,7 @@ spec:
           expr: starling_tls_certificate_expiry_seconds > 0 and starling_tls_certificate_expiry_seconds - time() < 14 * 86400
           labels: {severity: warning}
           annotations:
-            summary: "the certificate of {{ $labels.instance }} ends within two weeks"
+            summary: "the certificate of {{ $labels.instance }} expires within two weeks"
             runbook: docs/how-to/runbook.md#starlingcertificateexpires
 
         - alert: StarlingKeyRefused
@@ -225,14 +223,14 @@ spec:
             or increase(starling_backend_secret_reloads_total{result="refused"}[15m]) > 0
           labels: {severity: warning}
           annotations:
-            summary: "{{ $labels.instance }} does not take a changed key or certificate and goes on with the old one"
+            summary: "{{ $labels.instance }} refused a changed key or certificate and still uses the old one"
             runbook: docs/how-to/runbook.md#starlingkeyrefused
 
         - alert: StarlingConfigurationRefused
           expr: starling_config_last_reload_successful == 0
           labels: {severity: warning}
           annotations:
-            summary: "{{ $labels.instance }} does not take the configuration that it was given and goes on with the old one"
+            summary: "{{ $labels.instance }} refused a changed configuration and still uses the old one"
             runbook: docs/how-to/runbook.md#starlingconfigurationrefused
 
         - alert: StarlingBackendAway
@@ -240,18 +238,18 @@ spec:
           for: 1m
           labels: {severity: critical}
           annotations:
-            summary: "the application behind {{ $labels.instance }} does not answer: what it decides is refused"
+            summary: "hook calls from {{ $labels.instance }} fail, so requests that need a hook are refused"
             runbook: docs/how-to/runbook.md#starlingbackendaway
 
         - alert: StarlingWebhooksLost
           expr: increase(starling_webhook_events_total{result="lost"}[15m]) > 0
           labels: {severity: warning}
           annotations:
-            summary: "{{ $labels.instance }} gave up {{ $value | humanize }} events that your application was to be told"
+            summary: "{{ $labels.instance }} dropped {{ $value | humanize }} webhook events"
             runbook: docs/how-to/runbook.md#starlingwebhookslost
 
         - alert: StarlingBridgeDown
-          # Without a bridge it is 0 as well, and was never 1.
+          # The metric is also 0 without a bridge, so require that it has been 1.
           expr: starling_bridge_up == 0 and max_over_time(starling_bridge_up[1d]) == 1
           for: 2m
           labels: {severity: warning}
@@ -264,5 +262,5 @@ spec:
           for: 1h
           labels: {severity: warning}
           annotations:
-            summary: "{{ $value }} versions run side by side: a rolling update did not end"
+            summary: "{{ $value }} versions are running: a rolling update is incomplete"
             runbook: docs/how-to/runbook.md#starlingversionsdiffer

@@ -1,5 +1,5 @@
-# Metrics, alerts and a dashboard. Needs the Prometheus Operator; without it, take the groups of alerts.yaml as a rules file and
-# import dashboard.json by hand.
+# Metrics, alerts and a dashboard for the Prometheus Operator. Without the operator, use the groups of alerts.yaml as a
+# rules file and import dashboard.json.
 apiVersion: kustomize.config.k8s.io/v1alpha1
 kind: Component
 

@@ -1,4 +1,4 @@
-# Asks every pod on its admin port, ready or not: a node that drains is worth watching.
+# Scrapes every pod's admin port, including pods that are not ready, such as draining ones.
 apiVersion: monitoring.coreos.com/v1
 kind: PodMonitor
 metadata:

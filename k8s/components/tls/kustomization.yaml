@@ -1,6 +1,5 @@
-# TLS on the client port itself, for balancers that pass bytes on, or where the way from the ingress is not trusted. Needs a
-# Secret `starling-tls` of type kubernetes.io/tls, by hand or by cert-manager. A renewed certificate is taken over within
-# a minute or so; no pod restarts.
+# TLS on the client port, for TCP load balancers or an untrusted path from the ingress. Needs a Secret `starling-tls` of
+# type kubernetes.io/tls. Pods reload a renewed certificate within about a minute, without a restart.
 apiVersion: kustomize.config.k8s.io/v1alpha1
 kind: Component
 
@@ -8,7 +7,7 @@ patches:
   - path: statefulset.yaml
   - target: {kind: Service, name: starling}
     patch: |-
-      # The port then speaks nothing but TLS.
+      # The port then accepts only TLS.
       - op: replace
         path: /spec/ports/0
         value: {name: https, port: 443, targetPort: http, protocol: TCP, appProtocol: https}

@@ -17,7 +17,7 @@ spec:
               mountPath: /etc/starling-tls
               readOnly: true
       volumes:
-        # A directory, not a subPath: a file mounted by subPath never sees an update.
+        # Mounted as a directory, because subPath mounts receive no updates.
         - name: tls
           secret:
             secretName: starling-tls

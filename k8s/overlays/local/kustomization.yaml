@@ -1,5 +1,5 @@
-# Three nodes on a laptop (kind, minikube, k3d): `kubectl apply -k k8s/overlays/local`, after making the Secret
-# (docs/how-to/kubernetes.md). The same resources as everywhere, with less of everything.
+# Three small nodes for kind, minikube or k3d. Create the Secret first (docs/how-to/kubernetes.md), then run `kubectl
+# apply -k k8s/overlays/local`.
 apiVersion: kustomize.config.k8s.io/v1beta1
 kind: Kustomization
 
@@ -8,7 +8,7 @@ resources:
 
 patches:
   - path: statefulset.yaml
-  # The list of claims has no names to merge by, hence a place in it.
+  # Volume claim templates have no merge key, so this patch uses an index.
   - target: {kind: StatefulSet, name: starling}
     patch: |-
       - op: replace

@@ -1,5 +1,5 @@
 # The HTTP API for backends in the cluster: http://starling-admin:3001/api/publish, with a key from `starling-auth`.
-# Never behind an Ingress.
+# Do not expose it through an Ingress.
 apiVersion: v1
 kind: Service
 metadata:

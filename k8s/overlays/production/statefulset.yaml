@@ -12,14 +12,14 @@ spec:
               cpu: "1"
               memory: 1Gi
             limits:
-              # The node goes by it: from four fifths on it refuses newcomers instead of being killed.
+              # The node sheds load before it reaches this limit.
               memory: 2Gi
           volumeMounts:
             - name: auth
               mountPath: /etc/starling-auth
               readOnly: true
       volumes:
-        # Keys of tokens and of the HTTP API. A directory, so that changed keys arrive without a restart.
+        # Token and API keys. Mounted as a directory, so that changes arrive without a restart.
         - name: auth
           secret:
             secretName: starling-auth

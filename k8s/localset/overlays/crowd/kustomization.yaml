@@ -1,4 +1,4 @@
-# What `cargo xtask localset trial` runs: the laptop's overlay, open to a crowd that comes from one address.
+# For `cargo xtask localset trial`: the local overlay, configured for many clients from one address.
 apiVersion: kustomize.config.k8s.io/v1beta1
 kind: Kustomization
 

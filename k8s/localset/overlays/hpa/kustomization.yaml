@@ -1,4 +1,4 @@
-# The trial of the autoscaler: the component as it is, with a handful of connections and with minutes as seconds.
+# The autoscaler trial: the hpa component with a low connection target and short windows.
 apiVersion: kustomize.config.k8s.io/v1beta1
 kind: Kustomization
 
@@ -22,7 +22,7 @@ patches:
         value: 10
       - op: replace
         path: /spec/behavior/scaleDown/stabilizationWindowSeconds
-        # Longer than the autoscaler takes to look again: one odd figure is no reason.
+        # Longer than the autoscaler's sync period, so that one outlier has no effect.
         value: 20
       - op: replace
         path: /spec/behavior/scaleDown/policies/0/periodSeconds

@@ -1,4 +1,4 @@
-# The trial of a Redis that goes away: the bridge, both ways, to one beside the pods.
+# The Redis outage trial: a two-way bridge to a Redis on the host.
 apiVersion: kustomize.config.k8s.io/v1beta1
 kind: Kustomization
 
@@ -10,7 +10,7 @@ patches:
     patch: |-
       - op: add
         path: /spec/template/spec/containers/0/env/-
-        # The machine that the pods are on, as they see it.
+        # The host's address, as seen from the pods.
         value: {name: STARLING_BRIDGE__REDIS__URL, value: "redis://10.77.0.1:6379"}
       - op: add
         path: /spec/template/spec/containers/0/env/-

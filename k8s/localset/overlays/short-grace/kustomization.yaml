@@ -1,4 +1,4 @@
-# The trial of a mistake: a drain that does not fit into the grace period.
+# The misconfiguration trial: the drain does not fit into the grace period.
 apiVersion: kustomize.config.k8s.io/v1beta1
 kind: Kustomization
 

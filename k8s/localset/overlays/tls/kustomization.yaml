@@ -1,4 +1,4 @@
-# The trial of a changed certificate.
+# The certificate rotation trial.
 apiVersion: kustomize.config.k8s.io/v1beta1
 kind: Kustomization
 
