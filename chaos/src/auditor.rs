@@ -1,6 +1,6 @@
-//! Reads the whole history of every room when all is over.
+//! Reads the complete history of every room at the end of a round.
 //!
-//! Invariant: it is read through every node that is there, so that nodes which disagree are seen.
+//! Invariant: the history is read through every running node, so that disagreement between nodes is detected.
 
 use std::collections::HashSet;
 use std::time::Duration;
@@ -18,15 +18,15 @@ const ANSWER_PATIENCE: Duration = Duration::from_secs(10);
 const ATTEMPTS: u32 = 20;
 const RETRY: Duration = Duration::from_millis(250);
 
-/// Records the history of each room as each node tells it.
+/// Records the history of each room as each node returns it.
 pub(crate) async fn read(recorder: &Recorder, doors: &[Door], rooms: &[String]) -> Result<()> {
     for door in doors {
-        let mut wire = Wire::connect(door).await.with_context(|| format!("{} lets nobody in", door.name))?;
+        let mut wire = Wire::connect(door).await.with_context(|| format!("cannot connect to {}", door.name))?;
         let mut asked = 0;
         for room in rooms {
             let (at, items) = history(&mut wire, room, &mut asked)
                 .await
-                .with_context(|| format!("{} does not tell the history of {room}", door.name))?;
+                .with_context(|| format!("{} did not return the history of {room}", door.name))?;
             let who = format!("auditor at {}", door.name);
             recorder.add(&who, What::History { room: room.clone(), at, items });
         }
@@ -34,7 +34,7 @@ pub(crate) async fn read(recorder: &Recorder, doors: &[Door], rooms: &[String]) 
     Ok(())
 }
 
-/// Everything a room has, oldest first, read page by page from its end.
+/// Returns a room's position and all its messages, oldest first. Pages are read from newest to oldest.
 async fn history(wire: &mut Wire, room: &str, asked: &mut u64) -> Result<(Place, Vec<Item>)> {
     let (mut head, mut items, mut seen) = (None, Vec::new(), HashSet::new());
     let mut from: Option<Place> = None;
@@ -56,7 +56,7 @@ async fn history(wire: &mut Wire, room: &str, asked: &mut u64) -> Result<(Place,
         }
     }
     items.reverse();
-    Ok((head.context("an answer without a place")?, items))
+    Ok((head.context("the reply has no position")?, items))
 }
 
 async fn ask(wire: &mut Wire, asked: &mut u64, argument: &serde_json::Value) -> Result<Answer> {
@@ -72,7 +72,7 @@ async fn ask(wire: &mut Wire, asked: &mut u64, argument: &serde_json::Value) -> 
                 }
             }
         });
-        match answer.await.context("no answer")?? {
+        match answer.await.context("the request timed out")?? {
             Ok(answer) => return Ok(answer),
             Err(refusal) if ["overloaded", "timeout"].contains(&refusal.code.as_str()) => sleep(RETRY).await,
             Err(refusal) => bail!("refused: {}", refusal.code),

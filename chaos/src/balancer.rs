@@ -1,9 +1,9 @@
-//! A balancer before the nodes, as people run one: it looks every half second whether a node is ready, and gives each new
-//! connection to the ready one with the fewest, or to the one that it was told to prefer.
+//! A TCP load balancer in front of the nodes. It probes readiness every half second and routes each new connection to
+//! the preferred node, or else to the ready node with the fewest connections.
 //!
-//! Invariants: bytes are passed on as they are; a connection stays where it is until either side ends it; what a node refuses
-//! is what the client hears, but for a node that takes no connection: it is out until it is looked at again, and the next is
-//! asked.
+//! Invariants: bytes are forwarded unchanged; a connection stays on its node until either side closes it; a node's
+//! refusal reaches the client. A node that does not accept the TCP connection is excluded until its next probe, and the
+//! next node is tried.
 
 use std::cell::Cell;
 use std::net::SocketAddr;
@@ -18,12 +18,12 @@ use tokio_util::task::TaskTracker;
 
 use crate::stage::Door;
 
-/// How often a node is looked at, and how long it may take to answer.
+/// The interval and the timeout of readiness probes.
 const LOOK: Duration = Duration::from_millis(500);
-/// How long nodes may take to be ready.
+/// How long the nodes may take to become ready.
 const READY_PATIENCE: Duration = Duration::from_secs(30);
 
-/// A node behind it.
+/// A node behind the balancer.
 pub(crate) struct Backend {
     client: SocketAddr,
     admin: SocketAddr,
@@ -32,25 +32,25 @@ pub(crate) struct Backend {
 }
 
 impl Backend {
-    /// A node that is not known to be ready.
+    /// Creates a backend that counts as not ready until a probe succeeds.
     pub(crate) fn new(client: SocketAddr, admin: SocketAddr) -> Backend {
         Backend { client, admin, ready: Cell::new(false), open: Cell::new(0) }
     }
 }
 
-/// See the module. Its tasks end with the local set.
+/// A running load balancer. Its tasks end with the `LocalSet`.
 #[derive(Clone)]
 pub(crate) struct Balancer {
     address: SocketAddr,
     backends: Rc<Vec<Backend>>,
-    /// Gets every new connection while it is ready.
+    /// The backend that receives every new connection while it is ready.
     preferred: Rc<Cell<Option<usize>>>,
-    /// Clients that no node could be found for.
+    /// The number of connections dropped because no node was ready.
     turned_away: Rc<Cell<u64>>,
 }
 
 impl Balancer {
-    /// Starts it.
+    /// Starts listening on a free loopback port and probing the backends.
     pub(crate) async fn start(backends: Vec<Backend>) -> Result<Balancer> {
         let listener = TcpListener::bind("127.0.0.1:0").await?;
         let address = listener.local_addr()?;
@@ -69,27 +69,27 @@ impl Balancer {
         Ok(balancer)
     }
 
-    /// From now on every new connection goes to this one, while it is ready; `None` = to the one with the fewest.
+    /// Routes new connections to this backend while it is ready. `None` restores least-connections routing.
     pub(crate) fn prefer(&self, index: Option<usize>) {
         self.preferred.set(index);
     }
 
-    /// Where clients find it.
+    /// The endpoint to which clients connect.
     pub(crate) fn door(&self) -> Door {
         Door { name: "balancer".to_owned(), address: self.address, trust: None }
     }
 
-    /// Waits until it knows of every node that it is ready.
+    /// Waits until every backend has passed a readiness probe.
     pub(crate) async fn all_ready(&self) -> Result<()> {
         let ready = async {
             while !self.backends.iter().all(|backend| backend.ready.get()) {
                 sleep(LOOK / 10).await;
             }
         };
-        timeout(READY_PATIENCE, ready).await.context("the balancer does not see every node ready")
+        timeout(READY_PATIENCE, ready).await.context("not all nodes behind the balancer became ready")
     }
 
-    /// Clients that no node could be found for.
+    /// The number of connections dropped because no node was ready.
     pub(crate) fn turned_away(&self) -> u64 {
         self.turned_away.get()
     }
@@ -101,7 +101,8 @@ impl Balancer {
                 continue;
             };
             backend.open.set(backend.open.get() + 1);
-            // Delays are what is measured, and a broken connection is what both sides see anyway.
+            // Nagle's algorithm would distort the measured latency. Errors are ignored: both peers see a broken
+            // connection.
             let _ = (client.set_nodelay(true), node.set_nodelay(true));
             let _ = copy_bidirectional(&mut client, &mut node).await;
             backend.open.set(backend.open.get() - 1);
@@ -130,7 +131,7 @@ async fn is_ready(admin: SocketAddr) -> std::io::Result<bool> {
     Ok(get(admin, "/readyz").await?.split(' ').nth(1) == Some("200"))
 }
 
-/// What an admin port answers, head and all.
+/// Sends a GET to an admin port and returns the raw response, including its headers.
 pub(crate) async fn get(admin: SocketAddr, path: &str) -> std::io::Result<String> {
     let mut tcp = TcpStream::connect(admin).await?;
     tcp.write_all(format!("GET {path} HTTP/1.0\r\nHost: {admin}\r\n\r\n").as_bytes()).await?;

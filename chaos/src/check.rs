@@ -1,10 +1,10 @@
-//! Judges a recorded run: what was acked and is gone, what came twice, out of order, from nowhere, or not at all.
+//! Checks a recorded round for lost, duplicated, reordered, phantom and undelivered messages.
 //!
-//! `index` says where each message stands in its room, `session` walks through what each client saw; this file asks about
-//! the whole run. Live messages carry no offset, so their places come from acks and from the history read at the end.
+//! `index` finds each message's position in its room, `session` replays what each client saw, and this file checks the
+//! round as a whole. Live messages carry no offset, so their positions come from acks and from the final history.
 //!
-//! Invariants: a pure function of the entries; every anomaly of reliability.md 2.3, as `semantics.md` changes it (offsets
-//! have holes: a gap is a message that history has and a session should have seen), has a test in which it is found.
+//! Invariants: the check is a pure function of the entries; every [`Anomaly`] has a test that triggers it. Offsets need
+//! not be consecutive, so a gap is a message that is in the history and that a session should have received.
 
 mod index;
 mod session;
@@ -19,35 +19,35 @@ use session::Member;
 
 use crate::record::{Entry, What};
 
-/// A broken promise.
+/// A kind of guarantee violation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub(crate) enum Anomaly {
-    /// Acked, and not in the history; or never seen by a session that was in the room and was told nothing.
+    /// An acked message is not in the history, or a member never received it and was not notified of a gap.
     Lost,
-    /// Seen twice by one session, or twice in a history.
+    /// A message was delivered twice to one session, or appears twice in a history.
     Duplicate,
-    /// Not in the order of the room, or of its publisher.
+    /// A message violates the order of its room or of its publisher.
     Reordered,
-    /// A session missed a message, saw a later one, and was told nothing.
+    /// A session missed a message and received a later one without being notified of a gap.
     Gap,
-    /// Never published, damaged, or refused for good and there all the same.
+    /// A message was never published, is corrupt, or exists although it was permanently refused.
     Phantom,
-    /// Two messages at one place.
+    /// Two messages have the same position, or nodes return different histories.
     Divergence,
-    /// The epoch stayed though something acked is gone, or changed though continuity was promised.
+    /// The epoch is unchanged although an acked message is gone, or it changed although continuity is guaranteed.
     Epoch,
-    /// A session was told that continuity is lost (`room:gap`, `recovered: false`) where it is promised.
+    /// A session was notified of lost continuity (`room:gap`, `recovered: false`) although continuity is guaranteed.
     Unproved,
-    /// A message of a room at a session that is not in it.
+    /// A session received a message of a room that it had not joined.
     Foreign,
-    /// A repeated publish got another answer than the first.
+    /// A retried publish was acked with a different position than its first attempt.
     Resolution,
-    /// Something did not come to an end after everything was healed.
+    /// An operation did not complete after the cluster had recovered.
     Stuck,
 }
 
 impl Anomaly {
-    /// All of them, in the order of reports.
+    /// All anomalies, in the order in which they are reported.
     pub(crate) const ALL: [Anomaly; 11] = [
         Anomaly::Lost,
         Anomaly::Duplicate,
@@ -62,7 +62,7 @@ impl Anomaly {
         Anomaly::Stuck,
     ];
 
-    /// The word in reports.
+    /// The anomaly's name in reports.
     pub(crate) fn as_str(self) -> &'static str {
         match self {
             Anomaly::Lost => "lost",
@@ -80,7 +80,7 @@ impl Anomaly {
     }
 }
 
-/// One case of it.
+/// One occurrence of an anomaly.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Finding {
     pub(crate) anomaly: Anomaly,
@@ -94,38 +94,38 @@ impl fmt::Display for Finding {
     }
 }
 
-/// What the fault that was made allows.
+/// The outcomes that are expected in a round, given the injected fault.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Promise {
-    /// The messages judged here have this prefix; others in a history are of earlier runs.
+    /// The id prefix of this round's messages. Other messages in a history belong to earlier rounds.
     pub(crate) prefix: String,
-    /// Rooms that both sides of a cut wrote to: what the losing side stamped bears an epoch of its own. At the end every room
-    /// has the epoch that it had.
+    /// Rooms written on both sides of a partition. The minority side's messages must have a separate epoch, and at the
+    /// end every room must have its original epoch.
     pub(crate) split: BTreeSet<String>,
-    /// Sessions on the losing side of a cut: they are told that they lack something, and do. Nobody else is.
+    /// Sessions on the minority side of a partition. Only these may miss messages and be notified of a gap.
     pub(crate) apart: BTreeSet<String>,
-    /// Acked in earlier runs: `(room, mid)`, owed by the history too.
+    /// The `(room, mid)` pairs acked in earlier rounds, which must still be in the history.
     pub(crate) earlier: HashSet<(String, String)>,
 }
 
-/// How much was seen.
+/// Statistics of a round.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Counts {
-    /// Messages, each once.
+    /// Distinct messages published.
     pub(crate) published: usize,
-    /// Those that were acked.
+    /// Distinct messages acked.
     pub(crate) acked: usize,
-    /// Publishes that were sent again.
+    /// Publishes that were retried.
     pub(crate) resent: usize,
     /// Messages that arrived live.
     pub(crate) deliveries: usize,
-    /// Times a session came back and was given what it had missed.
+    /// Rejoins that recovered all missed messages.
     pub(crate) recovered: usize,
-    /// Times it was told that this cannot be proved.
+    /// Rejoins that returned `recovered: false`.
     pub(crate) not_recovered: usize,
     /// `room:gap` notices.
     pub(crate) gaps_told: usize,
-    /// Rooms that ended in another epoch.
+    /// Rooms that ended in a different epoch.
     pub(crate) epochs_changed: usize,
 }
 
@@ -146,7 +146,8 @@ impl fmt::Display for Counts {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(
             f,
-            "{} published, {} acked, {} sent again, {} deliveries, rejoins {} whole and {} not, {} gaps told, {} epochs changed",
+            "{} published, {} acked, {} retried, {} deliveries, {} rejoins recovered and {} not, {} gap notices, \
+             {} epochs changed",
             self.published,
             self.acked,
             self.resent,
@@ -159,7 +160,7 @@ impl fmt::Display for Counts {
     }
 }
 
-/// What came of it.
+/// The result of checking a round.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Verdict {
     pub(crate) counts: Counts,
@@ -171,13 +172,13 @@ impl Verdict {
         self.findings.push(Finding { anomaly, room: room.to_owned(), text: text.into() });
     }
 
-    /// Cases of this anomaly.
+    /// The number of findings of this anomaly.
     pub(crate) fn count(&self, anomaly: Anomaly) -> usize {
         self.findings.iter().filter(|finding| finding.anomaly == anomaly).count()
     }
 }
 
-/// Judges a run whose entries are in the order of their stamps, from the first join to a history of each room.
+/// Checks a round. The entries must be sorted by time and span from the first join to the final history of each room.
 pub(crate) fn check(entries: &[Entry], promise: &Promise) -> Verdict {
     let mut verdict = Verdict::default();
     let index = Index::build(entries, promise, &mut verdict);
@@ -188,14 +189,15 @@ pub(crate) fn check(entries: &[Entry], promise: &Promise) -> Verdict {
     verdict
 }
 
-/// Each message: acked is kept, refused is not and comes through in the end, a repeat gets the first answer.
+/// Checks each message: an acked one is stored, a refused one is not, each is eventually accepted, and a retry is acked
+/// with the original position.
 fn check_messages(index: &Index<'_>, verdict: &mut Verdict) {
     for (mid, fate) in &index.fates {
         let history = index.histories.get(fate.room);
         let kept = history.is_some_and(|history| history.contains(mid));
         let places: BTreeSet<_> = fate.acks.iter().collect();
         if places.len() > 1 {
-            verdict.find(Anomaly::Resolution, fate.room, format!("{mid} was acked at several places: {places:?}"));
+            verdict.find(Anomaly::Resolution, fate.room, format!("{mid} was acked at several positions: {places:?}"));
         }
         match fate.acks.first() {
             Some(at) if !kept => {
@@ -209,14 +211,17 @@ fn check_messages(index: &Index<'_>, verdict: &mut Verdict) {
                 }
             }
             Some(_) => {}
-            None if fate.is_open => verdict.find(Anomaly::Stuck, fate.room, format!("{mid} never got an answer")),
-            None if kept => verdict.find(Anomaly::Phantom, fate.room, format!("{mid} was refused and is kept")),
-            None => verdict.find(Anomaly::Stuck, fate.room, format!("{mid} was refused to the end")),
+            None if fate.is_open => verdict.find(Anomaly::Stuck, fate.room, format!("{mid} never got a reply")),
+            None if kept => {
+                verdict.find(Anomaly::Phantom, fate.room, format!("{mid} was refused but is in the history"))
+            }
+            None => verdict.find(Anomaly::Stuck, fate.room, format!("{mid} was never accepted")),
         }
     }
 }
 
-/// Each room: its history is whole and in order, its epoch is what it should be, it is alive at the end.
+/// Checks each room: its history is complete and ordered, its epoch is as expected, and it accepts publishes at the
+/// end.
 fn check_rooms(entries: &[Entry], index: &Index<'_>, promise: &Promise, verdict: &mut Verdict) {
     let mut first: BTreeMap<&str, &str> = BTreeMap::new();
     let mut alive: HashSet<&str> = HashSet::new();
@@ -243,13 +248,17 @@ fn check_rooms(entries: &[Entry], index: &Index<'_>, promise: &Promise, verdict:
         let changed = history.at.epoch != before;
         verdict.counts.epochs_changed += usize::from(changed);
         if changed {
-            verdict.find(Anomaly::Epoch, room, format!("{before} changed: it is {} now", history.at.epoch));
+            verdict.find(Anomaly::Epoch, room, format!("the epoch changed from {before} to {}", history.at.epoch));
         }
         if promise.split.contains(room) && epochs.get(room).is_none_or(|epochs| epochs.len() < 2) {
-            verdict.find(Anomaly::Epoch, room, format!("both sides wrote to it, and all in {before}"));
+            verdict.find(
+                Anomaly::Epoch,
+                room,
+                format!("both sides of the partition wrote to the room, but only epoch {before} was seen"),
+            );
         }
         if !alive.contains(room) {
-            verdict.find(Anomaly::Stuck, room, "nothing was acked after everything was healed");
+            verdict.find(Anomaly::Stuck, room, "no publish was acked after the cluster had recovered");
         }
         history.check_order(room, verdict);
     }
@@ -260,17 +269,15 @@ fn check_rooms(entries: &[Entry], index: &Index<'_>, promise: &Promise, verdict:
     }
 }
 
-/// What sessions were told: that something may be missing only where that can be.
+/// Checks that only sessions on the minority side of a partition were notified of lost continuity.
 fn check_notices(entries: &[Entry], promise: &Promise, verdict: &mut Verdict) {
     for Entry { who, what, .. } in entries {
         let told = match what {
-            What::Gap { room, at } => Some((room.as_str(), format!("{who} was told of a gap up to {at:?}"))),
+            What::Gap { room, at } => Some((room.as_str(), format!("{who} was notified of a gap up to {at:?}"))),
             What::Joined { room, at, since: Some(since), recovered: Some(false), .. } => {
-                Some((room.as_str(), format!("{who} was told that it may lack something between {since:?} and {at:?}")))
+                Some((room.as_str(), format!("{who} could not recover the messages between {since:?} and {at:?}")))
             }
-            What::Returned { recovered: false } => {
-                Some(("every room", format!("{who} was not given its session again")))
-            }
+            What::Returned { recovered: false } => Some(("every room", format!("{who} did not recover its session"))),
             What::Joined { .. }
             | What::Publish { .. }
             | What::Acked { .. }
@@ -293,7 +300,7 @@ fn check_notices(entries: &[Entry], promise: &Promise, verdict: &mut Verdict) {
     }
 }
 
-/// Each session in each room.
+/// Checks the deliveries to each session in each room.
 fn check_sessions<'a>(entries: &'a [Entry], index: &Index<'a>, verdict: &mut Verdict) {
     let mut members: HashMap<(&str, &str), Member<'a>> = HashMap::new();
     for entry in entries {

@@ -1,7 +1,7 @@
-//! Real nodes as processes: started, asked, killed, stopped, woken.
+//! A cluster of node processes that can be started, queried, killed, suspended and resumed.
 //!
-//! Invariants: nothing is left running when the value is dropped; every node keeps its name, addresses and folder over
-//! restarts; what a node says goes to a file beside its data.
+//! Invariants: dropping the cluster kills every process; a node keeps its name, addresses and data directory across
+//! restarts; a node's output goes to a log file beside its data directory.
 
 use std::fs::File;
 use std::io::Read as _;
@@ -22,12 +22,12 @@ use crate::ports::free_ports;
 use crate::stage::Door;
 use crate::status::{Report, Status};
 
-/// How long a node may take to end when it is asked to.
+/// How long a node may take to exit after SIGTERM.
 const STOP_PATIENCE: Duration = Duration::from_secs(30);
-/// How often nodes are asked how they are.
+/// How often the nodes' status is polled.
 const LOOK: Duration = Duration::from_millis(200);
 
-/// What every node is configured with: everybody may do everything, nobody is counted, history holds a whole run.
+/// The configuration of every node: anonymous access to everything, no rate limits, and history for a whole run.
 const CONFIG: &str = r#"
 [socketio]
 ping_interval = "2s"
@@ -50,10 +50,10 @@ allow_history = "anonymous"
 allow_presence = "anonymous"
 recovery = true
 "#;
-/// How nodes stop where nothing else is asked for.
+/// The default `[drain]` table.
 const DRAIN: &str = "window = \"1s\"";
 
-/// Processes of one cluster.
+/// The node processes of one cluster.
 pub(crate) struct Cluster {
     binary: PathBuf,
     dir: PathBuf,
@@ -69,7 +69,7 @@ struct Node {
     child: Option<Child>,
 }
 
-/// Who has which part in a room, by index.
+/// The indices of a room's owner, replica and witness.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Triple {
     pub(crate) owner: Option<usize>,
@@ -85,8 +85,8 @@ struct Placement {
 }
 
 impl Cluster {
-    /// A cluster of at most `size` nodes, none of which runs. In a network each node has a name space of its own. `drain` is
-    /// the table of that name.
+    /// Prepares a cluster of at most `size` nodes without starting any. With a `network`, each node has its own network
+    /// namespace. `drain` is the content of the `[drain]` table.
     pub(crate) fn new(
         binary: &Path,
         dir: &Path,
@@ -98,7 +98,7 @@ impl Cluster {
         if dir.exists() {
             std::fs::remove_dir_all(dir).with_context(|| format!("cannot empty {}", dir.display()))?;
         }
-        std::fs::create_dir_all(dir).with_context(|| format!("cannot make {}", dir.display()))?;
+        std::fs::create_dir_all(dir).with_context(|| format!("cannot create {}", dir.display()))?;
         std::fs::write(dir.join("starling.toml"), format!("{CONFIG}[drain]\n{drain}\n"))?;
         let key = dir.join("cluster.key");
         let mut secret = [0; 32];
@@ -117,7 +117,7 @@ impl Cluster {
             }
         };
         let nodes = ports.into_iter().enumerate().map(node).collect();
-        let binary = binary.canonicalize().with_context(|| format!("there is no {}", binary.display()))?;
+        let binary = binary.canonicalize().with_context(|| format!("cannot find {}", binary.display()))?;
         Ok(Cluster { binary, dir: dir.to_owned(), network, nodes })
     }
 
@@ -128,11 +128,11 @@ impl Cluster {
 
     /// Replaces the binary of the nodes that start from now on.
     pub(crate) fn set_binary(&mut self, binary: &Path) -> Result<()> {
-        self.binary = binary.canonicalize().with_context(|| format!("there is no {}", binary.display()))?;
+        self.binary = binary.canonicalize().with_context(|| format!("cannot find {}", binary.display()))?;
         Ok(())
     }
 
-    /// A command of the binary where node `index` lives.
+    /// A command that runs the binary in the network namespace of node `index`.
     fn command(&self, index: usize) -> Command {
         let mut command = match &self.network {
             Some(_) => {
@@ -166,12 +166,12 @@ impl Cluster {
         Ok(())
     }
 
-    /// Indices of those that run, by what was asked of them.
+    /// The indices of the nodes that were started and have not been stopped.
     pub(crate) fn running(&self) -> Vec<usize> {
         (0..self.nodes.len()).filter(|index| self.nodes[*index].child.is_some()).collect()
     }
 
-    /// Where clients find those that run.
+    /// The client endpoints of the running nodes.
     pub(crate) fn doors(&self) -> Vec<Door> {
         let door = |index: usize| Door {
             name: self.nodes[index].name.clone(),
@@ -181,7 +181,7 @@ impl Cluster {
         self.running().into_iter().map(door).collect()
     }
 
-    /// The network, if the nodes live in one.
+    /// The virtual network, if the nodes run in one.
     pub(crate) fn network(&self) -> Option<&Network> {
         self.network.as_ref()
     }
@@ -218,21 +218,21 @@ impl Cluster {
         Ok(child.wait().await?)
     }
 
-    /// SIGKILL.
+    /// Kills the node with SIGKILL.
     pub(crate) async fn kill(&mut self, index: usize) -> Result<()> {
         let mut child = self.nodes[index].child.take().with_context(|| format!("gw-{index} does not run"))?;
         Ok(child.kill().await?)
     }
 
-    /// SIGTERM, and waits for the end.
+    /// Sends SIGTERM and waits until the node has exited.
     pub(crate) async fn stop(&mut self, index: usize) -> Result<ExitStatus> {
         self.signal(index, Signal::TERM)?;
         let mut child = self.nodes[index].child.take().with_context(|| format!("gw-{index} does not run"))?;
         let ended = timeout(STOP_PATIENCE, child.wait()).await;
-        Ok(ended.with_context(|| format!("gw-{index} does not end on SIGTERM"))??)
+        Ok(ended.with_context(|| format!("gw-{index} did not exit after SIGTERM"))??)
     }
 
-    /// SIGTERM, and waits so long for the end; `None` if SIGKILL was needed.
+    /// Sends SIGTERM and waits at most `limit` for the exit. Returns `None` if the node had to be killed.
     pub(crate) async fn stop_within(&mut self, index: usize, patience: Duration) -> Result<Option<ExitStatus>> {
         self.signal(index, Signal::TERM)?;
         let mut child = self.nodes[index].child.take().with_context(|| format!("gw-{index} does not run"))?;
@@ -245,22 +245,23 @@ impl Cluster {
         }
     }
 
-    /// All nodes as a balancer knows them.
+    /// All nodes as load balancer backends.
     pub(crate) fn backends(&self) -> Vec<Backend> {
         self.nodes.iter().map(|node| Backend::new(node.client, node.admin)).collect()
     }
 
-    /// What the node says of the cluster; `None` if it does not answer.
+    /// The node's report on the cluster; `None` if the node does not reply.
     pub(crate) async fn report(&self, index: usize) -> Option<Report> {
         let text = self.ask(index, &["status"]).await?;
         Some(serde_json::from_str::<Status>(&text).ok()?.cluster)
     }
 
-    /// Who has which part in a room, as the first running node says.
+    /// A room's replica set, according to the first running node.
     pub(crate) async fn explain(&self, room: &str) -> Result<Triple> {
         let asked = *self.running().first().context("no node runs")?;
-        let text = self.ask(asked, &["explain", room]).await.context("`starling explain` does not answer")?;
-        let placement: Placement = serde_json::from_str(&text).context("`starling explain` says something else")?;
+        let text = self.ask(asked, &["explain", room]).await.context("`starling explain` printed nothing")?;
+        let placement: Placement =
+            serde_json::from_str(&text).context("cannot parse the output of `starling explain`")?;
         let index = |name: Option<String>| self.nodes.iter().position(|node| Some(&node.name) == name.as_ref());
         Ok(Triple {
             owner: index(placement.owner),
@@ -269,7 +270,7 @@ impl Cluster {
         })
     }
 
-    /// The metric of that name, labels included, over all running nodes.
+    /// The sum of a metric over all running nodes. `name` includes the labels.
     pub(crate) async fn metric(&self, name: &str) -> Result<f64> {
         let mut sum = 0.0;
         for index in self.running() {
@@ -287,15 +288,16 @@ impl Cluster {
         String::from_utf8(output.stdout).ok().filter(|text| !text.is_empty())
     }
 
-    /// How often nodes found that the others had given them up though they lived, as their logs tell. It explains what clients
-    /// saw on a machine that is too busy, and excuses nothing.
+    /// Counts in the logs how often a live node found that its peers had declared it down. The count helps to explain
+    /// failures on an overloaded machine, but does not affect the verdict.
     pub(crate) fn given_up(&self) -> usize {
         let log =
             |node: &Node| std::fs::read_to_string(self.dir.join(format!("{}.log", node.name))).unwrap_or_default();
         self.nodes.iter().map(|node| log(node).matches("re-introduced itself").count()).sum()
     }
 
-    /// Waits until every running node sees all of them alive and linked and, where it keeps two copies, safe; how long it took.
+    /// Waits until every running node reports all nodes alive and linked and, with replication, the cluster safe.
+    /// Returns the time taken.
     pub(crate) async fn healed(&mut self, patience: Duration) -> Result<Duration> {
         let begin = Instant::now();
         loop {
@@ -304,25 +306,25 @@ impl Cluster {
                 self.check_alive(index)?;
                 let why = match self.report(index).await {
                     Some(report) => report.ill(self.running().len()),
-                    None => Some("no answer".to_owned()),
+                    None => Some("no reply".to_owned()),
                 };
-                ill = ill.or_else(|| why.map(|why| format!("{} says: {why}", self.name(index))));
+                ill = ill.or_else(|| why.map(|why| format!("{} reports: {why}", self.name(index))));
             }
             match ill {
                 None => return Ok(begin.elapsed()),
                 Some(why) if begin.elapsed() > patience => {
-                    bail!("not healed after {} s: {why}", patience.as_secs());
+                    bail!("not healthy after {} s: {why}", patience.as_secs());
                 }
                 Some(_) => sleep(LOOK).await,
             }
         }
     }
 
-    /// An error with the end of its log if the node has ended by itself.
+    /// Fails with the end of the node's log if the node has exited unexpectedly.
     fn check_alive(&mut self, index: usize) -> Result<()> {
         let node = &mut self.nodes[index];
         if let Some(status) = node.child.as_mut().and_then(|child| child.try_wait().ok().flatten()) {
-            bail!("{} ended by itself: {status}\n{}", self.name(index), self.log_tail(index));
+            bail!("{} exited unexpectedly: {status}\n{}", self.name(index), self.log_tail(index));
         }
         Ok(())
     }

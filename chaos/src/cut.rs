@@ -1,7 +1,7 @@
-//! `chaos cut` and `chaos loss`: faults of the network between nodes, silent as real ones.
+//! `chaos cut` and `chaos loss`: network partitions and packet loss between nodes. Packets are dropped silently.
 //!
-//! Invariants: clients keep their connections; in a cut the smaller side publishes to one half of the rooms only, so that
-//! rooms which only the larger side wrote to must keep their epoch, and the others must get a new one.
+//! Invariants: clients keep their connections. During a partition the minority side publishes to only half of the
+//! rooms: the other rooms must keep their epoch, and those written on both sides must get a second one.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -15,33 +15,33 @@ use crate::network::Network;
 use crate::round::Fault;
 use crate::test::{Options, Test};
 
-/// What to try.
+/// Options of `chaos cut`.
 #[derive(Clone, Debug, Args)]
 pub(crate) struct CutArgs {
-    /// Cuts; each node is the smaller side in turn.
+    /// Number of partitions; the nodes are isolated in turn.
     #[arg(long, default_value_t = 3)]
     rounds: usize,
-    /// Length of a cut in seconds.
+    /// Duration of each partition in seconds.
     #[arg(long, default_value_t = 30)]
     seconds: u64,
     #[command(flatten)]
     options: Options,
 }
 
-/// What to try.
+/// Options of `chaos loss`.
 #[derive(Clone, Debug, Args)]
 pub(crate) struct LossArgs {
-    /// Packets lost of a hundred.
+    /// Percentage of packets to drop.
     #[arg(long, default_value_t = 20)]
     percent: u32,
-    /// For how many seconds.
+    /// Duration of the packet loss in seconds.
     #[arg(long, default_value_t = 120)]
     seconds: u64,
     #[command(flatten)]
     options: Options,
 }
 
-/// Cuts one node off from two; true when every round was clean.
+/// Partitions one node from the other two. Returns true if every round was clean.
 pub(crate) async fn run(args: CutArgs) -> Result<bool> {
     let network = Network::create(3)?;
     let (mut test, _) = Test::start(args.options, 3, 3, Some(network)).await?;
@@ -53,12 +53,12 @@ pub(crate) async fn run(args: CutArgs) -> Result<bool> {
         sleep(Duration::from_secs(1)).await;
         test.whole().await?;
         let at = clock::now_ns();
-        round.stage.mark(&format!("cut off {}", test.cluster.name(alone)));
+        round.stage.mark(&format!("isolate {}", test.cluster.name(alone)));
         network_of(&test)?.cut(alone)?;
         sleep(Duration::from_secs(args.seconds)).await;
         network_of(&test)?.heal()?;
-        round.stage.mark("the network is whole");
-        let what = format!("{} cut off for {} s", test.cluster.name(alone), args.seconds);
+        round.stage.mark("network restored");
+        let what = format!("{} isolated for {} s", test.cluster.name(alone), args.seconds);
         let split: BTreeSet<String> = halves.into_iter().filter(|(_, both)| *both).map(|(room, _)| room).collect();
         let affected = test.rooms.iter().cloned().collect();
         test.end(round, Fault { what, at, affected, split, apart: Some(test.cluster.name(alone).to_owned()) }).await?;
@@ -66,7 +66,7 @@ pub(crate) async fn run(args: CutArgs) -> Result<bool> {
     test.finish().await
 }
 
-/// Loses packets for a while; true when nobody was given up and the round was clean.
+/// Drops packets for a while. Returns true if no node was declared down and the round was clean.
 pub(crate) async fn loss(args: LossArgs) -> Result<bool> {
     let network = Network::create(3)?;
     let (mut test, _) = Test::start(args.options, 3, 3, Some(network)).await?;
@@ -79,20 +79,21 @@ pub(crate) async fn loss(args: LossArgs) -> Result<bool> {
         sleep(Duration::from_millis(500)).await;
         for index in test.cluster.running() {
             if let Some(report) = test.cluster.report(index).await {
-                let down = report.down().into_iter().map(|node| format!("{} gave up {node}", test.cluster.name(index)));
+                let down =
+                    report.down().into_iter().map(|node| format!("{} declared {node} down", test.cluster.name(index)));
                 deaths.extend(down);
             }
         }
     }
     network_of(&test)?.heal()?;
-    round.stage.mark("the network is whole");
+    round.stage.mark("network restored");
     let what = format!("{} % of packets lost for {} s", args.percent, args.seconds);
     let affected = test.rooms.iter().cloned().collect();
     test.end(round, Fault { what, at, affected, ..Fault::default() }).await?;
-    test.demand(&format!("nobody was given up: {deaths:?}"), deaths.is_empty());
+    test.demand(&format!("no node was declared down: {deaths:?}"), deaths.is_empty());
     test.finish().await
 }
 
 fn network_of(test: &Test) -> Result<&Network> {
-    test.cluster.network().context("the nodes are in no network of their own")
+    test.cluster.network().context("the nodes do not run in a virtual network")
 }

@@ -1,15 +1,15 @@
-//! Chance that can be repeated: the same seed rolls the same.
+//! A seeded random number generator, so that a run can be repeated.
 
-/// A SplitMix64 generator; good enough to choose victims and moments.
+/// A SplitMix64 generator, which is good enough to choose nodes and delays.
 pub(crate) struct Dice(u64);
 
 impl Dice {
-    /// Dice of this seed.
+    /// Creates a generator from a seed.
     pub(crate) fn new(seed: u64) -> Dice {
         Dice(seed)
     }
 
-    /// Dice of somebody's own.
+    /// Creates a generator whose seed is derived from a client's name.
     pub(crate) fn of(name: &str) -> Dice {
         Dice(name.bytes().fold(7, |seed: u64, byte| seed.wrapping_mul(0x0100_0000_01b3) ^ u64::from(byte)))
     }
@@ -22,12 +22,12 @@ impl Dice {
         word ^ (word >> 31)
     }
 
-    /// One of `from..to`; `from` if that is empty.
+    /// A random number in `from..to`; `from` if the range is empty.
     pub(crate) fn between(&mut self, from: u64, to: u64) -> u64 {
         from + self.next() % to.saturating_sub(from).max(1)
     }
 
-    /// One of these.
+    /// A random element; `None` if the slice is empty.
     pub(crate) fn pick<'a, T>(&mut self, all: &'a [T]) -> Option<&'a T> {
         let at = usize::try_from(self.between(0, all.len() as u64)).unwrap_or(0);
         all.get(at)

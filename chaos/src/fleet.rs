@@ -1,7 +1,7 @@
-//! The clients of a round: publishers and subscribers on every node, and a few of the official clients.
+//! Starts the clients of a round: publishers and subscribers on every node, and a few official clients.
 //!
-//! Invariants: every room has a member on every node and is published to from every node that may; whoever loses its node
-//! goes to the next.
+//! Invariants: every room has a member on every node and a publisher on every node that is allowed to publish to it; a
+//! client that loses its node reconnects to the next one.
 
 use std::rc::Rc;
 use std::time::Duration;
@@ -13,35 +13,36 @@ use crate::publisher::{self, Publisher};
 use crate::stage::Stage;
 use crate::subscriber::{self, Subscriber};
 
-/// How many clients, rooms and messages.
+/// The numbers of clients, rooms and messages.
 #[derive(Clone, Debug, Args)]
 pub struct Load {
-    /// Rooms.
+    /// Number of rooms.
     #[arg(long, default_value_t = 30)]
     pub rooms: usize,
-    /// Messages a second, over all publishers.
+    /// Messages per second, over all publishers.
     #[arg(long, default_value_t = 300)]
     pub rate: u64,
     /// Publishers on each node.
     #[arg(long, default_value_t = 2)]
     pub publishers: usize,
-    /// Subscribers to each share of the rooms, on each node.
+    /// Subscribers to each group of rooms, on each node.
     #[arg(long, default_value_t = 1)]
     pub crowd: usize,
-    /// Rooms that one subscriber is in.
+    /// Rooms that each subscriber joins.
     #[arg(long, default_value_t = 5)]
     pub rooms_per_subscriber: usize,
-    /// Processes of the official JavaScript client, each in three rooms (needs STARLING_E2E: the folder with node_modules).
+    /// Processes of the official JavaScript client, each in three rooms (needs STARLING_E2E: the folder with
+    /// node_modules).
     #[arg(long, default_value_t = 2)]
     pub official: usize,
-    /// The same of python-socketio (needs STARLING_PYTHON: an interpreter that has it).
+    /// Processes of python-socketio, each in three rooms (needs STARLING_PYTHON: an interpreter that has the package).
     #[arg(skip)]
     pub python: usize,
 }
 
-/// Rooms that an official client is in.
+/// The number of rooms that an official client joins.
 const OFFICIAL_ROOMS: usize = 3;
-/// Members join again one after the other with so much time between two, and none more often than this.
+/// Subscribers periodically rejoin, staggered by `REFRESH_PACE`, and each at most once per `REFRESH_MIN`.
 const REFRESH_PACE: Duration = Duration::from_millis(10);
 const REFRESH_MIN: Duration = Duration::from_secs(1);
 
@@ -51,18 +52,19 @@ impl Load {
         (0..self.rooms).map(|number| format!("room-{number}")).collect()
     }
 
-    /// Time between two messages of one publisher.
+    /// The interval between two messages of one publisher.
     fn pace(&self, homes: usize) -> Duration {
         let publishers = u64::try_from(homes * self.publishers).unwrap_or(1).max(1);
         Duration::from_millis((1000 * publishers / self.rate.max(1)).max(1))
     }
 
-    /// How long a publisher takes to get round all rooms.
+    /// The time a publisher needs to publish once to every room.
     pub(crate) fn lap(&self, homes: usize) -> Duration {
         self.pace(homes) * u32::try_from(self.rooms).unwrap_or(u32::MAX)
     }
 
-    /// Starts everybody; `publishes(node, room)` says where whom may publish. The official clients end when dropped.
+    /// Starts all clients. `publishes(node, room)` selects the rooms that each node's publishers use. Dropping the
+    /// result kills the official clients.
     pub(crate) fn start(
         &self,
         stage: &Rc<Stage>,
@@ -77,7 +79,7 @@ impl Load {
         for home in 0..homes {
             for number in 0..self.publishers {
                 let mut own: Vec<String> = rooms.iter().filter(|room| publishes(home, room)).cloned().collect();
-                // Not all in the same order, or all would be in the same room at once.
+                // Rotate the list so that the publishers do not all write to the same room at once.
                 let turn = own.len() * (home * self.publishers + number) / (homes * self.publishers).max(1);
                 own.rotate_left(turn);
                 if !own.is_empty() {

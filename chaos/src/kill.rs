@@ -1,7 +1,7 @@
-//! `chaos kill`: kill -9 in a burst of acked publishes.
+//! `chaos kill`: SIGKILL to a node during a burst of acked publishes.
 //!
-//! Invariant: owner, replica and witness of a room chosen by chance are the victims in turn; the room's slot has had time to
-//! be whole again before the next.
+//! Invariant: the owner, the replica and the witness of a random room are killed in turn; the cluster is healthy again
+//! before each kill.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -15,7 +15,7 @@ use crate::cluster::Triple;
 use crate::round::Fault;
 use crate::test::{Options, Test};
 
-/// What to try.
+/// Options of `chaos kill`.
 #[derive(Clone, Debug, Args)]
 pub(crate) struct KillArgs {
     /// Rounds of a burst, a kill and a restart.
@@ -25,10 +25,10 @@ pub(crate) struct KillArgs {
     options: Options,
 }
 
-/// The parts a victim can have, in the order of their turns.
+/// The roles of the killed node, in round order.
 const PARTS: [&str; 3] = ["owner", "replica", "witness"];
 
-/// Kills so many times; true when every round was clean.
+/// Runs the rounds. Returns true if every round was clean.
 pub(crate) async fn run(args: KillArgs) -> Result<bool> {
     let (mut test, formed) = Test::start(args.options, 3, 3, None).await?;
     println!("three nodes formed a cluster in {:.1} s", formed.as_secs_f64());
@@ -38,7 +38,7 @@ pub(crate) async fn run(args: KillArgs) -> Result<bool> {
         let part = PARTS[turn as usize % PARTS.len()];
         let (victim, what) = choose(&mut test, &triples, part)?;
         sleep(Duration::from_millis(test.dice.between(200, 2000))).await;
-        // What is promised is the loss of one node of a whole cluster.
+        // The guarantees cover the loss of one node from a healthy cluster.
         test.whole().await?;
         let at = clock::now_ns();
         round.stage.mark(&format!("kill -9 {what}"));
@@ -46,14 +46,14 @@ pub(crate) async fn run(args: KillArgs) -> Result<bool> {
         let dead = test.dice.between(2000, 4000);
         sleep(Duration::from_millis(dead)).await;
         test.cluster.start(victim)?;
-        let what = format!("killed {what}, dead for {dead} ms");
+        let what = format!("killed {what}, down for {dead} ms");
         let fault = Fault { what, at, affected: touched(&triples, victim), ..Fault::default() };
         test.end(round, fault).await?;
     }
     test.finish().await
 }
 
-/// A node that has this part in a room chosen by chance, and what to call it.
+/// Returns the node that has this role for a random room, and a description of it.
 pub(crate) fn choose(test: &mut Test, triples: &BTreeMap<String, Triple>, part: &str) -> Result<(usize, String)> {
     let room = test.dice.pick(&test.rooms).cloned().context("there are no rooms")?;
     let Triple { owner, replica, witness } = triples[&room];
@@ -66,7 +66,7 @@ pub(crate) fn choose(test: &mut Test, triples: &BTreeMap<String, Triple>, part: 
     Ok((victim, format!("{} ({part} of {room})", test.cluster.name(victim))))
 }
 
-/// Rooms whose messages a node orders or keeps.
+/// The rooms for which a node is the owner or the replica.
 pub(crate) fn touched(triples: &BTreeMap<String, Triple>, node: usize) -> BTreeSet<String> {
     let has = |triple: &Triple| [triple.owner, triple.replica].contains(&Some(node));
     triples.iter().filter(|(_, triple)| has(triple)).map(|(room, _)| room.clone()).collect()

@@ -1,13 +1,15 @@
-//! Real nodes that are really killed, stopped, cut off, scaled and rolled, judged by what clients saw.
+//! Fault injection on real node processes: kill, suspend, partition, scale and restart them, then check what clients
+//! saw.
 //!
-//! How to read it: `record` (what is evidence) → `check` (what is promised) → `round` (burst, fault, healing, judgement) →
-//! `test` (rounds on processes) → `kill`, `stop`, `cut`, `scale`, `roll`, `sessions` (the faults). `fleet` starts the clients:
-//! `publisher`, `subscriber`, `official`; `cluster` and `network` hold the processes. `cargo xtask chaos` builds everything and
-//! starts the program; a program that starts its own nodes uses [`Rounds`]. `operations` is a separate trial on the same `cluster`:
-//! it checks stored history through the HTTP API.
+//! Reading order: `record` (client observations), `check` (the guarantees), `round` (load, fault, recovery, check),
+//! `harness` (rounds on a cluster of processes), and the scenarios `kill`, `stop`, `partition`, `scale`, `roll` and
+//! `sessions`. `load` starts the clients in `publisher`, `subscriber` and `official`; `cluster` and `network` manage
+//! the processes. `operations` is a separate trial that checks stored history through the HTTP API.
 //!
-//! Invariants: exit code 0 when every promise held, 1 when one did not or nothing could be shown, 77 when a fault cannot be
-//! made on this machine; servers' logs are no evidence.
+//! `cargo xtask chaos` builds and runs the program. A program that starts its own nodes uses [`Rounds`].
+//!
+//! Invariants: the exit code is 0 if every guarantee held, 1 if one was violated or the run failed, and 77 if this
+//! machine cannot inject the fault; server logs never affect the verdict.
 
 mod auditor;
 mod balancer;
@@ -50,28 +52,28 @@ pub use round::{Evidence, Fault, Returns, Round, Rounds};
 pub use stage::{Door, Manner};
 pub use trust::Trust;
 
-/// What test runners take for "skipped".
+/// The exit code that test runners interpret as "skipped".
 const EXIT_SKIPPED: u8 = 77;
 
-/// Faults on real processes.
+/// Injects faults into real node processes and checks what clients see.
 #[derive(Parser)]
 #[command(name = "chaos")]
 enum Command {
-    /// Three nodes find each other, then five; and one order for all.
+    /// Form clusters of three and five nodes, and check that all clients see the same order.
     Form(scale::FormArgs),
-    /// kill -9 of an owner, a replica or a witness in a burst of acked publishes.
+    /// Kill an owner, a replica or a witness during a burst of acked publishes.
     Kill(kill::KillArgs),
-    /// A node stands still for seconds and goes on.
+    /// Suspend a node for some seconds, then resume it.
     Stop(stop::StopArgs),
-    /// One node is cut off from two, silently, and comes back. Needs root.
+    /// Partition one node from the other two, then restore the network. Needs root.
     Cut(cut::CutArgs),
-    /// Packets between nodes are lost. Needs root.
+    /// Drop packets between nodes. Needs root.
     Loss(cut::LossArgs),
-    /// Three nodes become five and then two, under load.
+    /// Scale from three nodes to five and then to two, under load.
     Scale(scale::ScaleArgs),
-    /// Every node is restarted, one after the other, behind a balancer, under load.
+    /// Restart every node in turn behind a load balancer, under load.
     Roll(roll::RollArgs),
-    /// kill -9 of the node that hundreds of official clients are on: they come back to their sessions on others.
+    /// Kill the node that serves hundreds of official clients, which must recover their sessions on other nodes.
     Sessions(sessions::SessionsArgs),
     /// Restarts, crashes, new disks, scaling and full stops under load; all history is read back after every step.
     Operations(operations::OperationsArgs),
@@ -79,13 +81,13 @@ enum Command {
     Upgrade(operations::UpgradeArgs),
 }
 
-/// The program.
+/// Parses the command line and runs the scenario.
 pub fn main() -> ExitCode {
     match prepare(Command::parse()).and_then(run) {
         Ok(true) => ExitCode::SUCCESS,
         Ok(false) => ExitCode::FAILURE,
         Err(error) if error.is::<Skipped>() => {
-            println!("SKIPPED: {error}; nothing was shown");
+            println!("SKIPPED: {error}; nothing was tested");
             ExitCode::from(EXIT_SKIPPED)
         }
         Err(error) => {
@@ -95,7 +97,7 @@ pub fn main() -> ExitCode {
     }
 }
 
-/// Enters name spaces of its own where the fault needs them: this program begins again inside.
+/// Re-executes the program in new Linux namespaces if the scenario needs a virtual network.
 fn prepare(command: Command) -> anyhow::Result<Command> {
     if matches!(command, Command::Cut(_) | Command::Loss(_)) {
         if let Some(why) = network::lacking() {

@@ -1,4 +1,4 @@
-//! `chaos`: the program, see the library.
+//! The `chaos` binary. The library holds all of its code.
 
 use std::process::ExitCode;
 

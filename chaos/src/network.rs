@@ -1,7 +1,7 @@
-//! A network of its own for each node, and what can be wrong with it: cut and lossy links.
+//! A virtual network with one network namespace per node, in which partitions and packet loss can be injected.
 //!
-//! Invariants: everything is inside name spaces that end with this process (`enter`), so nothing is left behind however it
-//! ends; faults are silent drops between nodes, and never touch clients.
+//! Invariants: everything is inside namespaces that end with this process (see `enter`), so nothing is left behind
+//! however it exits; faults drop packets between nodes silently and never affect clients.
 
 use std::net::Ipv4Addr;
 use std::os::unix::process::CommandExt as _;
@@ -9,18 +9,18 @@ use std::process::{Command, Stdio};
 
 use anyhow::{Context as _, Result, bail};
 
-/// Set in the process that runs inside.
+/// The environment variable that marks the re-executed process.
 const INSIDE: &str = "STARLING_CHAOS_INSIDE";
 
-/// Nodes on one bridge, where the clients are too.
+/// A bridge that connects the nodes and the clients.
 pub(crate) struct Network {
     size: usize,
 }
 
-/// Why faults of the network cannot be made here; `None` if they can.
+/// The reason why this machine cannot inject network faults; `None` if it can.
 pub(crate) fn lacking() -> Option<String> {
     if !rustix::process::geteuid().is_root() {
-        return Some("cutting networks needs root".to_owned());
+        return Some("network faults need root".to_owned());
     }
     let missing = |program: &&str| {
         let found = Command::new(program).arg("--version").stdout(Stdio::null()).stderr(Stdio::null()).status();
@@ -30,7 +30,7 @@ pub(crate) fn lacking() -> Option<String> {
     Some(format!("`{missing}` is not installed (Debian: iproute2, nftables, util-linux)"))
 }
 
-/// Begins this program again inside name spaces of its own; returns only inside, or with an error.
+/// Re-executes this program in new network and mount namespaces. Returns `Ok` only in the re-executed process.
 pub(crate) fn enter() -> Result<()> {
     if std::env::var_os(INSIDE).is_some() {
         return Ok(());
@@ -41,10 +41,10 @@ pub(crate) fn enter() -> Result<()> {
 }
 
 impl Network {
-    /// Makes name spaces for so many nodes. Call [`enter`] first.
+    /// Creates the bridge and namespaces for `size` nodes. Call [`enter`] first.
     pub(crate) fn create(size: usize) -> Result<Network> {
         run("mkdir", &["-p", "/run/netns"])?;
-        // Names of name spaces are files; a folder of our own keeps them from anybody else's.
+        // Named namespaces are files. A private mount keeps ours apart from those of other programs.
         run("mount", &["-t", "tmpfs", "tmpfs", "/run/netns"])?;
         run("ip", &["link", "set", "lo", "up"])?;
         run("ip", &["link", "add", "hub", "type", "bridge"])?;
@@ -63,7 +63,7 @@ impl Network {
         Ok(Network { size })
     }
 
-    /// The name of a node's name space.
+    /// The name of a node's network namespace.
     pub(crate) fn space(index: usize) -> String {
         format!("n{index}")
     }
@@ -73,13 +73,13 @@ impl Network {
         Ipv4Addr::new(10, 77, 0, u8::try_from(index + 1).unwrap_or(u8::MAX))
     }
 
-    /// Drops everything between this node and the others, both ways.
+    /// Drops all packets between this node and the others, in both directions.
     pub(crate) fn cut(&self, index: usize) -> Result<()> {
         let others = self.others(index);
         rules(index, &format!("ip saddr {{ {others} }} drop"), &format!("ip daddr {{ {others} }} drop"))
     }
 
-    /// Drops so many of a hundred packets that any node receives from another.
+    /// Drops `percent` % of the packets that each node receives from other nodes.
     pub(crate) fn lose(&self, percent: u32) -> Result<()> {
         (0..self.size).try_for_each(|index| {
             let lossy = format!("ip saddr {{ {} }} numgen random mod 100 < {percent} drop", self.others(index));
@@ -87,7 +87,7 @@ impl Network {
         })
     }
 
-    /// Everything arrives again.
+    /// Removes all faults.
     pub(crate) fn heal(&self) -> Result<()> {
         (0..self.size)
             .try_for_each(|index| run("ip", &["netns", "exec", &Network::space(index), "nft", "flush", "ruleset"]))
@@ -99,7 +99,7 @@ impl Network {
     }
 }
 
-/// One rule for what comes in and one for what goes out.
+/// Installs one nftables rule for incoming packets and one for outgoing packets.
 fn rules(index: usize, input: &str, output: &str) -> Result<()> {
     let text = format!(
         "table inet chaos {{\nchain in {{\ntype filter hook input priority 0; policy accept;\n{input}\n}}\n\

@@ -1,7 +1,8 @@
-//! The official clients as a second opinion: processes that record what they see in the same form.
+//! Runs the official Socket.IO clients as child processes, which record their observations in the same format as the
+//! built-in clients.
 //!
-//! Invariants: their stamps are of the same clock; what they have open counts like everybody's; a process that ends early, or
-//! says something else than entries, fails the round.
+//! Invariants: their timestamps come from the same clock; their pending operations count towards the round's total; a
+//! process that exits early or prints an invalid line fails the round.
 
 use std::cell::Cell;
 use std::path::PathBuf;
@@ -16,34 +17,34 @@ use tokio::process::{Child, Command};
 use crate::record::Entry;
 use crate::stage::{Door, Manner, Stage};
 
-/// A running process; it ends when this is dropped.
+/// A running client process. Dropping it kills the process.
 pub(crate) struct Official {
     child: Child,
-    /// What it has open.
+    /// The number of its pending operations.
     open: Rc<Cell<usize>>,
     failed: Rc<Cell<bool>>,
 }
 
-/// One line of its output.
+/// One line of a client process's output.
 #[derive(Deserialize)]
 #[serde(untagged)]
 enum Line {
-    /// What it has open.
+    /// The current number of pending operations.
     Open { open: usize },
-    /// What it saw.
+    /// An observation.
     Entry(Entry),
 }
 
-/// Which client.
+/// The client implementation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Language {
     /// socket.io-client.
     JavaScript,
-    /// python-socketio, which comes back by itself in any case.
+    /// python-socketio, which always reconnects by itself.
     Python,
 }
 
-/// The scripts and their modules.
+/// The path of a script in the end-to-end folder, where its modules are installed.
 fn script(name: &str) -> Result<PathBuf> {
     let folder =
         std::env::var_os("STARLING_E2E").context("set STARLING_E2E to xtask/e2e, as `cargo xtask chaos` does")?;
@@ -64,7 +65,7 @@ fn python(name: &str) -> Result<Command> {
     Ok(command)
 }
 
-/// Starts one that is in these rooms.
+/// Starts a client that joins these rooms.
 pub(crate) fn start(stage: &Rc<Stage>, language: Language, number: usize, rooms: &[String]) -> Result<Official> {
     let (name, command) = match language {
         Language::JavaScript => (format!("js{number}"), javascript("chaos_client.mjs")?),
@@ -77,7 +78,8 @@ pub(crate) fn start(stage: &Rc<Stage>, language: Language, number: usize, rooms:
     run(stage, command, &setup, rooms.len())
 }
 
-/// Starts `clients` that are in two of these rooms each, behind one door, and come back to their sessions.
+/// Starts a process with `clients` clients that connect to one endpoint, join two of these rooms each, and use
+/// connection state recovery.
 pub(crate) fn start_returning(
     stage: &Rc<Stage>,
     number: usize,
@@ -90,7 +92,7 @@ pub(crate) fn start_returning(
     run(stage, javascript("chaos_returning.mjs")?, &setup, clients)
 }
 
-/// Runs a script that has so much open when it starts.
+/// Runs a client script that starts with `open` pending operations.
 fn run(stage: &Rc<Stage>, mut command: Command, setup: &serde_json::Value, open: usize) -> Result<Official> {
     command.arg(setup.to_string()).stdin(Stdio::piped()).stdout(Stdio::piped()).kill_on_drop(true);
     if let Some(trust) = stage.door(0, 0).and_then(|door| door.trust) {
@@ -120,21 +122,21 @@ fn run(stage: &Rc<Stage>, mut command: Command, setup: &serde_json::Value, open:
 }
 
 impl Official {
-    /// What it has open; nothing more once it has ended.
+    /// The number of pending operations; 0 once the process has exited.
     pub(crate) fn open(&self) -> usize {
         self.open.get()
     }
 
-    /// Ends it; an error if it had ended before or spoke nonsense.
+    /// Stops the process. Fails if it had already exited or printed an invalid line.
     pub(crate) async fn end(mut self) -> Result<()> {
         let early = self.child.try_wait()?;
-        // It ends when its input does.
+        // The script exits when its standard input closes.
         drop(self.child.stdin.take());
         self.child.wait().await?;
         match (early, self.failed.get()) {
             (None, false) => Ok(()),
-            (Some(status), _) => anyhow::bail!("an official client ended early: {status}"),
-            (None, true) => anyhow::bail!("an official client wrote something else than entries"),
+            (Some(status), _) => anyhow::bail!("an official client exited early: {status}"),
+            (None, true) => anyhow::bail!("an official client printed a line that is not a record entry"),
         }
     }
 }

@@ -92,7 +92,7 @@ pub(crate) async fn run(args: OperationsArgs) -> Result<bool> {
 
 /// `chaos upgrade`; true if every check passed.
 pub(crate) async fn upgrade(UpgradeArgs { from, trial: args }: UpgradeArgs) -> Result<bool> {
-    ensure!(args.binary.is_file(), "there is no {}", args.binary.display());
+    ensure!(args.binary.is_file(), "cannot find {}", args.binary.display());
     let mut steps = plan::upgrade(&args.binary);
     steps.extend(args.plan(0)?);
     execute(&args, &from, &steps).await

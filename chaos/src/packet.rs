@@ -1,7 +1,7 @@
-//! The Socket.IO packets of this test: events out, and what a server answers.
+//! Encodes the Socket.IO events that the test clients send, and parses the server's packets.
 //!
-//! Invariants: a message says which room it is for and carries a checksum over its name and room, so that one that is
-//! delivered to the wrong room or damaged is seen; what is not of this test is `Other`.
+//! Invariants: a message names its room and carries a checksum over its id and room, so that misrouting and corruption
+//! are detected; unrelated packets parse as `Other`.
 
 use serde::Deserialize;
 use serde_json::value::RawValue;
@@ -11,30 +11,30 @@ use crate::record::{Item, Place};
 /// The event that carries messages.
 pub(crate) const EVENT: &str = "m";
 
-/// Something a server said.
+/// A packet from the server.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) enum Packet {
-    /// The answer to question `id`.
+    /// The reply to request `id`.
     Ack { id: u64, answer: Result<Answer, Refusal> },
-    /// A message.
+    /// A live room message.
     Message { room: String, mid: String },
     /// `room:gap`.
     Gap { room: String, at: Place },
-    /// Nothing this test knows.
+    /// Any other packet.
     Other,
 }
 
-/// An answer that says yes.
+/// A successful reply.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(crate) struct Answer {
-    /// Where the room is, or where the message got.
+    /// The room's current position, or the position assigned to the published message.
     pub(crate) at: Option<Place>,
     pub(crate) recovered: Option<bool>,
     pub(crate) items: Vec<Item>,
     pub(crate) complete: bool,
 }
 
-/// An answer that says no.
+/// An error reply.
 #[derive(Clone, Debug, PartialEq, Eq, Deserialize)]
 pub(crate) struct Refusal {
     pub(crate) code: String,
@@ -72,7 +72,7 @@ struct RawGap {
     offset: u64,
 }
 
-/// The text of a question: event `name` with one argument.
+/// Encodes event `name` with one argument and ack id `id`.
 pub(crate) fn question(id: u64, name: &str, argument: &serde_json::Value) -> String {
     format!(r#"42{id}["{name}",{argument}]"#)
 }
@@ -86,13 +86,13 @@ fn checksum(mid: &str, room: &str) -> u32 {
     crc32fast::hash(format!("{mid} in {room}").as_bytes())
 }
 
-/// The message as it is recorded: one that is damaged begins with `?`.
+/// Returns the room and the message id. The id gets the prefix `?` if the checksum is wrong.
 fn judged((mid, room, sum): (String, String, u32)) -> (String, String) {
     if checksum(&mid, &room) == sum { (room, mid) } else { (room, format!("?{mid}")) }
 }
 
 impl Packet {
-    /// Reads a packet.
+    /// Parses a packet.
     pub(crate) fn read(text: &str) -> Packet {
         Packet::known(text).unwrap_or(Packet::Other)
     }

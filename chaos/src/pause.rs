@@ -1,13 +1,13 @@
-//! How long rooms stood still.
+//! Measures how long delivery paused in each room.
 //!
-//! Invariant: a room's pause is the longest time between two messages that any member received, if it began within a span of the
-//! run, however long after that it ended; it is never less than the time between two publishes to that room.
+//! Invariant: a room's pause is the longest interval between two deliveries to any member that began within the given
+//! time span, however late it ended. It is never shorter than the interval between two publishes to the room.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::record::{Entry, What};
 
-/// The longest silence of each room that began between two moments, in milliseconds.
+/// The longest pause of each room that began between `from` and `to`, in milliseconds.
 pub(crate) fn of_rooms(entries: &[Entry], from: u64, to: u64) -> BTreeMap<String, u64> {
     let mut last: BTreeMap<&str, (u64, u64)> = BTreeMap::new();
     for entry in entries.iter().filter(|entry| entry.t >= from) {
@@ -22,7 +22,7 @@ pub(crate) fn of_rooms(entries: &[Entry], from: u64, to: u64) -> BTreeMap<String
     last.into_iter().map(|(room, (_, longest))| (room.to_owned(), longest / 1_000_000)).collect()
 }
 
-/// Pauses of many rooms.
+/// The pauses of affected and unaffected rooms, in milliseconds.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Pauses {
     affected: Vec<u64>,
@@ -38,13 +38,13 @@ impl Pauses {
         }
     }
 
-    /// Adds those of another round.
+    /// Adds the pauses of another round.
     pub(crate) fn extend(&mut self, other: &Pauses) {
         self.affected.extend(&other.affected);
         self.others.extend(&other.others);
     }
 
-    /// The longest but one in a hundred of the affected rooms; 0 if there are none.
+    /// The p99 pause of the affected rooms; 0 if there are none.
     pub(crate) fn affected_p99(&self) -> u64 {
         percentile(&self.affected, 99)
     }
@@ -65,7 +65,7 @@ impl std::fmt::Display for Pauses {
     }
 }
 
-/// The value that so many of a hundred do not exceed; 0 of none.
+/// The nearest-rank percentile; 0 for an empty slice.
 pub(crate) fn percentile(all: &[u64], percent: usize) -> u64 {
     let mut sorted = all.to_vec();
     sorted.sort_unstable();
@@ -85,7 +85,7 @@ mod tests {
     #[test]
     fn the_longest_silence_that_begins_within_the_span_counts() {
         let a = [0, 900, 1_500, 2_100, 9_000].map(|at| received(at, "a"));
-        // One that is silent when the span ends, and one that was silent all the time.
+        // One room's pause extends beyond the span, and another room has no delivery within it.
         let others = [received(1_000, "b"), received(4_000, "b"), received(5_000, "c")];
         let pauses = of_rooms(&[a.as_slice(), &others].concat(), 800_000_000, 2_000_000_000);
         let wanted = [("a", 600), ("b", 3_000), ("c", 4_200)].map(|(room, pause)| (room.to_owned(), pause));

@@ -12,8 +12,8 @@ pub(crate) fn free_ports() -> Result<(u16, u16, u16)> {
     Ok((free_port(tcp)?, free_port(tcp)?, free_port(udp)?))
 }
 
-/// One that is free and was not given out before. From 32,768 on systems lend ports to outgoing connections, also one that a node
-/// is about to listen on.
+/// Returns a free port that was not returned before. Ports from 32,768 up are avoided: the system could assign one to
+/// an outgoing connection before the node binds it.
 fn free_port(is_free: impl Fn(u16) -> bool) -> Result<u16> {
     static GIVEN: AtomicU16 = AtomicU16::new(0);
     const PORTS: std::ops::Range<u16> = 10_000..32_768;

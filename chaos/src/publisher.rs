@@ -1,8 +1,8 @@
-//! A client that publishes to its rooms, one message at a time to each, and does not rest until every one has its answer.
+//! A client that publishes to its rooms, with one message in flight per room, and retries until each has a final reply.
 //!
-//! Invariants: a message has one `id`, whatever happens; the next one to a room leaves only when the last has an answer for
-//! good, so that the order of a publisher is its numbers; a lost connection or answer is recorded as unknown and the message
-//! sent again.
+//! Invariants: a message keeps its `id` across retries; a room's next message is sent only after the previous one has a
+//! final reply, so sequence numbers give the publisher's order; a lost connection or reply is recorded as unknown, and
+//! the message is sent again.
 
 use std::cell::Cell;
 use std::collections::BTreeMap;
@@ -17,28 +17,28 @@ use crate::record::What;
 use crate::stage::{Phase, Stage};
 use crate::wire::{Wire, WireError};
 
-/// How long an answer may take: longer than a node waits for an owner (5 s).
+/// The reply timeout. It exceeds the 5 s for which a node waits for an owner.
 const ANSWER_PATIENCE: Duration = Duration::from_secs(8);
-/// Pause before a node is tried again, and before a refused message is.
+/// The delay before a reconnect, and before a refused message is retried.
 const RETRY: Duration = Duration::from_millis(100);
 
-/// What a publisher is.
+/// The parameters of a publisher.
 pub(crate) struct Publisher {
     pub(crate) name: String,
-    /// The node it likes best.
+    /// The index of the endpoint that is tried first.
     pub(crate) home: usize,
     pub(crate) rooms: Vec<String>,
-    /// Time between two messages, if there is a room without one on its way.
+    /// The interval between two messages, provided that some room has none in flight.
     pub(crate) pace: Duration,
 }
 
-/// A message without an answer for good.
+/// A message that has no final reply yet.
 struct Pending {
     mid: String,
     question: u64,
-    /// When to say it again; in the future while an answer is awaited.
+    /// When the message is sent again. While a reply is awaited, this is its deadline.
     again: Instant,
-    /// Whether an answer is awaited.
+    /// Whether a reply is awaited.
     asked: bool,
 }
 
@@ -50,7 +50,7 @@ struct State {
     next_room: usize,
     next_question: u64,
     open: Rc<Cell<usize>>,
-    /// The last connection came about.
+    /// Whether the last connection attempt succeeded.
     came: bool,
 }
 
@@ -84,7 +84,7 @@ impl State {
         self.me.rooms[index].clone()
     }
 
-    /// One connection until it breaks.
+    /// Connects and publishes until the connection fails.
     async fn serve(&mut self, door: &crate::stage::Door) -> Result<std::convert::Infallible, WireError> {
         self.came = false;
         let mut wire = Wire::connect(door).await?;
@@ -114,7 +114,7 @@ impl State {
         }
     }
 
-    /// The next room without a message on its way gets one.
+    /// Publishes to the next room that has no message in flight.
     fn publish_next(&mut self, wire: &mut Wire) {
         let rooms = self.me.rooms.len();
         let free = (0..rooms).map(|step| (self.next_room + step) % rooms).find(|room| !self.pending.contains_key(room));
@@ -134,7 +134,7 @@ impl State {
             self.pending.iter().filter(|(_, pending)| pending.again <= now).map(|(room, _)| *room).collect();
         for room in due {
             if let Some(pending) = self.pending.get(&room).filter(|pending| pending.asked) {
-                let why = "no answer".to_owned();
+                let why = "no reply".to_owned();
                 self.say(What::Unknown { room: self.room(room), mid: pending.mid.clone(), why });
             }
             self.send(wire, room);
@@ -161,7 +161,7 @@ impl State {
         let mut again = None;
         match answer {
             Ok(Answer { at: Some(at), .. }) => self.say(What::Acked { room: name, mid, at }),
-            Ok(_) => self.say(What::Unknown { room: name, mid, why: "an answer without a place".to_owned() }),
+            Ok(_) => self.say(What::Unknown { room: name, mid, why: "a reply without a position".to_owned() }),
             Err(Refusal { code, retry_ms }) => {
                 let wait = retry_ms.map_or(RETRY, Duration::from_millis);
                 match code.as_str() {

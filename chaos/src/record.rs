@@ -1,7 +1,7 @@
-//! What clients saw, one entry per event: the only evidence that is judged.
+//! The record of client observations, one entry per event. It is the only input of the checker.
 //!
-//! Invariants: entries of one session are in the order it saw them; `t` is `CLOCK_MONOTONIC`, which all processes of one
-//! machine share, so entries of several processes can be put in one order; as JSON an entry is one line.
+//! Invariants: a session's entries are in the order in which they occurred; `t` is `CLOCK_MONOTONIC`, which all
+//! processes of a machine share, so entries of several processes can be merged; an entry is one line of JSON.
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeSet;
@@ -11,14 +11,14 @@ use serde::{Deserialize, Serialize};
 
 use crate::clock;
 
-/// Something that a client saw or did.
+/// A timestamped event of one client.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Entry {
     /// Nanoseconds of the monotonic clock.
     pub(crate) t: u64,
-    /// The session: one logical client, however often it connects.
+    /// The session: one logical client, across all of its connections.
     pub(crate) who: String,
-    /// What.
+    /// The event.
     #[serde(flatten)]
     pub(crate) what: What,
 }
@@ -26,80 +26,80 @@ pub(crate) struct Entry {
 /// A position in a room.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, Serialize, Deserialize)]
 pub(crate) struct Place {
-    /// Its lineage.
+    /// The room's epoch.
     pub(crate) epoch: String,
-    /// Where in it.
+    /// The offset within the epoch.
     pub(crate) offset: u64,
 }
 
 /// One item of history.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Item {
-    /// Where it stands.
+    /// The message's position.
     #[serde(flatten)]
     pub(crate) at: Place,
-    /// The message.
+    /// The message id.
     pub(crate) mid: String,
 }
 
-/// See [`Entry`]. A `mid` names one message of one publisher: `ROUND.PUBLISHER.ROOM.NUMBER`.
+/// The event of an [`Entry`]. A `mid` is a message id of the form `ROUND.PUBLISHER.ROOM.NUMBER`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(tag = "op", rename_all = "snake_case")]
 pub(crate) enum What {
-    /// A message leaves, for the first time or again with the same `id`.
+    /// A message was sent, for the first time or again with the same `id`.
     Publish { room: String, mid: String },
-    /// It was acked.
+    /// The message was acked.
     Acked { room: String, mid: String, at: Place },
-    /// It was refused: it is stored nowhere.
+    /// The message was refused, so it must not be stored.
     Refused { room: String, mid: String, code: String },
-    /// Nobody knows: the connection ended, no answer came, or the answer says so.
+    /// The outcome is unknown: the connection closed, the reply timed out, or the reply reported an unknown outcome.
     Unknown { room: String, mid: String, why: String },
-    /// The session is connected.
+    /// The client connected.
     Connected { node: String },
-    /// It is not any more.
+    /// The client lost its connection.
     Disconnected { why: String },
-    /// It went for good, by its own wish.
+    /// The client left voluntarily and will not reconnect.
     Left,
-    /// Its client has waited and tries to connect again.
+    /// The client's reconnect delay has passed, and it is trying to connect.
     Retrying,
-    /// Its client came back with the id of the session; whether it was given that session, with its rooms.
+    /// The client reconnected with its session id. `recovered` is true if the session and its rooms were restored.
     Returned { recovered: bool },
-    /// A join was answered, on a fresh connection or on one that was joined already.
+    /// A join succeeded, on a new connection or on one that was already in the room.
     Joined { room: String, at: Place, since: Option<Place>, recovered: Option<bool>, items: Vec<Item> },
-    /// A message arrived live; `room` is what the message says, `mid` begins with `?` if its checksum is wrong.
+    /// A message arrived live. `room` is the room named in the message; `mid` begins with `?` if its checksum is wrong.
     Received { room: String, mid: String },
     /// `room:gap`.
     Gap { room: String, at: Place },
-    /// Everything that is in the history of a room, read when all faults were over.
+    /// The complete history of a room, read after all faults had ended.
     History { room: String, at: Place, items: Vec<Item> },
-    /// What the test did to the servers.
+    /// An action of the test on the servers, such as a kill.
     Mark { what: String },
 }
 
-/// Takes entries, and writes them to a file as they come.
+/// Collects entries and appends them to a file.
 pub(crate) struct Recorder {
     entries: RefCell<Vec<Entry>>,
     file: RefCell<BufWriter<std::fs::File>>,
-    /// The first write that failed, told at the end.
+    /// The error of a failed write, which `take` reports.
     broken: Cell<Option<io::ErrorKind>>,
 }
 
 impl Recorder {
-    /// Writes to this file, replacing it.
+    /// Creates a recorder that overwrites this file.
     ///
     /// # Errors
-    /// It cannot be created.
+    /// The file cannot be created.
     pub(crate) fn create(path: &std::path::Path) -> io::Result<Recorder> {
         let file = RefCell::new(BufWriter::new(std::fs::File::create(path)?));
         Ok(Recorder { entries: RefCell::default(), file, broken: Cell::new(None) })
     }
 
-    /// `who` saw this now.
+    /// Records an event of session `who` at the current time.
     pub(crate) fn add(&self, who: &str, what: What) {
         self.push(Entry { t: clock::now_ns(), who: who.to_owned(), what });
     }
 
-    /// An entry that another process stamped.
+    /// Records an entry that already has a timestamp, such as one from another process.
     pub(crate) fn push(&self, entry: Entry) {
         let mut file = self.file.borrow_mut();
         let written = serde_json::to_writer(&mut *file, &entry).map_err(io::Error::from);
@@ -109,7 +109,7 @@ impl Recorder {
         self.entries.borrow_mut().push(entry);
     }
 
-    /// Rooms in which something was acked since the test did something.
+    /// The number of rooms in which a publish was acked since the last mark.
     pub(crate) fn alive(&self) -> usize {
         let entries = self.entries.borrow();
         let newest = entries.iter().rev().take_while(|entry| !matches!(entry.what, What::Mark { .. }));
@@ -118,10 +118,10 @@ impl Recorder {
         newest.filter_map(acked).collect::<BTreeSet<_>>().len()
     }
 
-    /// Everything since the last call, in the order of its stamps.
+    /// Removes and returns all entries, sorted by time.
     ///
     /// # Errors
-    /// The file could not be written: what is returned would be judged, and could not be looked at afterwards.
+    /// The file could not be written, so a finding could not be investigated afterwards.
     pub(crate) fn take(&self) -> io::Result<Vec<Entry>> {
         self.file.borrow_mut().flush()?;
         if let Some(kind) = self.broken.get() {

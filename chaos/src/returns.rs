@@ -1,6 +1,6 @@
-//! When clients came back that had lost their node, and how long they were away.
+//! Statistics on when clients reconnected after losing their node, and how long they were disconnected.
 //!
-//! Invariant: pure functions of what clients saw.
+//! Invariant: these are pure functions of the recorded entries.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -8,7 +8,7 @@ use crate::record::{Entry, What};
 
 const SECOND_NS: u64 = 1_000_000_000;
 
-/// When those came back who had been connected before, in order.
+/// The times of all reconnects, in order. A session's first connection does not count.
 pub(crate) fn comings(entries: &[Entry]) -> Vec<u64> {
     let mut seen: BTreeMap<&str, bool> = BTreeMap::new();
     let came = |entry: &Entry| matches!(entry.what, What::Connected { .. }).then_some(entry.t);
@@ -16,13 +16,13 @@ pub(crate) fn comings(entries: &[Entry]) -> Vec<u64> {
     again.filter(|entry| seen.insert(&entry.who, true).is_some()).filter_map(came).collect()
 }
 
-/// How many clients lost their connection since then, whether they came back or not.
+/// The number of clients that lost their connection at or after `since`, whether or not they reconnected.
 pub(crate) fn cut_off(entries: &[Entry], since: u64) -> usize {
     let lost = |entry: &&Entry| entry.t >= since && matches!(entry.what, What::Disconnected { .. });
     entries.iter().filter(lost).map(|entry| &entry.who).collect::<BTreeSet<_>>().len()
 }
 
-/// The most of these moments within one second, wherever it begins.
+/// The largest number of these timestamps in any one-second window.
 pub(crate) fn most_in_a_second(ascending: &[u64]) -> usize {
     let within = |index: usize| {
         let end = ascending[index] + SECOND_NS;
@@ -31,10 +31,10 @@ pub(crate) fn most_in_a_second(ascending: &[u64]) -> usize {
     (0..ascending.len()).map(within).max().unwrap_or(0)
 }
 
-/// How long each member was away, each time, in milliseconds: from the end of its connection to the answer of its last join, or
-/// until it was given its session.
+/// The duration of each member's outages in milliseconds: from the disconnect until it has rejoined its last room or
+/// recovered its session.
 pub(crate) fn outages(entries: &[Entry]) -> Vec<u64> {
-    /// What is known of a session.
+    /// The state of one session during the scan.
     #[derive(Default)]
     struct Session<'a> {
         rooms: BTreeSet<&'a str>,
@@ -66,7 +66,7 @@ pub(crate) fn outages(entries: &[Entry]) -> Vec<u64> {
             }
         }
     }
-    // Whoever never came back was away until the end.
+    // The outage of a client that never reconnected lasts until the last entry.
     let end = entries.last().map_or(0, |entry| entry.t);
     outages.extend(sessions.values().filter_map(|session| Some((end - session.away?) / 1_000_000)));
     outages

@@ -1,7 +1,7 @@
-//! `chaos roll`: every node is stopped by SIGTERM and started again, one after the other, behind a balancer, under load.
+//! `chaos roll`: a rolling restart with SIGTERM, behind a load balancer and under load.
 //!
-//! Invariants: clients come back as the official one does, half a second to one and a half after they were sent away; each
-//! promise is judged by what they saw: nothing lost, a crowd at no time, nobody away for long, and no node had to be killed.
+//! Invariants: clients reconnect like the official client, 0.5 to 1.5 s after a disconnect. The run passes if no
+//! message is lost, reconnects are spread out, outages are short, and no node has to be killed.
 
 use std::time::Duration;
 
@@ -20,12 +20,13 @@ use crate::stage::Manner;
 use crate::test::{Options, Test};
 
 const SECOND_NS: u64 = 1_000_000_000;
-/// How much later than it was sent away the last client of a node comes back.
+/// How long after a node's exit its last client may still reconnect.
 const RETURN_NS: u64 = 3 * SECOND_NS;
 
-/// What to try.
+/// Options of `chaos roll`.
 #[derive(Clone, Debug, Args)]
-// A thousand clients. Of fifty on a node, their own random pauses alone would put too many into one second, more often than not.
+// A thousand clients by default. With only fifty per node, random reconnect delays alone would usually exceed the limit
+// per second.
 #[command(
     mut_arg("rooms", |arg| arg.default_value("25")),
     mut_arg("rooms_per_subscriber", |arg| arg.default_value("1")),
@@ -33,39 +34,39 @@ const RETURN_NS: u64 = 3 * SECOND_NS;
     mut_arg("rate", |arg| arg.default_value("200"))
 )]
 pub(crate) struct RollArgs {
-    /// Times that all nodes are restarted.
+    /// Number of rolling restarts.
     #[arg(long, default_value_t = 1)]
     rolls: u32,
     /// Drain window of the nodes, in milliseconds.
     #[arg(long, default_value_t = 10_000)]
     window: u64,
-    /// Drain delay of the nodes, in milliseconds: longer than the balancer takes to look.
+    /// Drain delay of the nodes, in milliseconds; it must exceed the balancer's probe interval.
     #[arg(long, default_value_t = 1_500)]
     delay: u64,
-    /// Official clients besides the others, who are to come back to their sessions.
+    /// Additional official clients, which must recover their sessions.
     #[arg(long, default_value_t = 100)]
     sessions: usize,
-    /// The longest time a client is away, but for one in a hundred, in milliseconds.
+    /// Maximum p99 outage of a client, in milliseconds.
     #[arg(long, default_value_t = 2_000)]
     outage_max: u64,
-    /// How many of a node's clients may come back in the fullest second: so many times the mean of its drain window.
+    /// Maximum reconnects of a node's clients in any second, as a multiple of the mean over the drain window.
     #[arg(long, default_value_t = 1.5)]
     haste_max: f64,
     #[command(flatten)]
     options: Options,
 }
 
-/// One stop.
+/// The shutdown of one node.
 struct Stop {
     node: String,
-    /// From SIGTERM to the end of the process.
+    /// `from` is the time of SIGTERM, and `to` the time of the exit.
     from: u64,
     to: u64,
     connections: u64,
     clean: bool,
 }
 
-/// Rolls so many times; true when everything held.
+/// Runs the rolling restarts. Returns true if every check passed.
 pub(crate) async fn run(args: RollArgs) -> Result<bool> {
     let mut options = args.options.clone();
     options.drain = format!("delay = \"{}ms\"\nwindow = \"{}ms\"", args.delay, args.window);
@@ -93,15 +94,15 @@ pub(crate) async fn run(args: RollArgs) -> Result<bool> {
         if args.sessions > 0 {
             judge_returns(&mut test, &entries);
         }
-        println!("clients that the balancer had no node for: {}", balancer.turned_away());
+        println!("connections dropped by the balancer because no node was ready: {}", balancer.turned_away());
     }
     test.finish().await
 }
 
-/// SIGTERM, and the end of the process, which is waited for; it is killed when that takes too long.
+/// Sends SIGTERM and waits for the exit. A node that takes too long is killed.
 async fn stop(test: &mut Test, index: usize, drain: Duration) -> Result<Stop> {
     let node = test.cluster.name(index).to_owned();
-    let report = test.cluster.report(index).await.with_context(|| format!("{node} does not answer"))?;
+    let report = test.cluster.report(index).await.with_context(|| format!("{node} does not reply"))?;
     let connections = report.connections(&node);
     let (from, begun) = (clock::now_ns(), Instant::now());
     let ended = test.cluster.stop_within(index, drain + Duration::from_secs(30)).await?;
@@ -121,7 +122,7 @@ fn judge(test: &mut Test, stops: &[Stop], entries: &[Entry], args: &RollArgs) {
         let bound = connections * 1000.0 / f64::from(u32::try_from(window.max(1)).unwrap_or(u32::MAX)) * haste_max;
         let held = f64::from(u32::try_from(most).unwrap_or(u32::MAX)) <= bound;
         test.demand(
-            &format!("{node}: at most {most} of {} came back in a second, bound {bound:.0}", inside.len()),
+            &format!("{node}: at most {most} of {} clients reconnected in one second, limit {bound:.0}", inside.len()),
             held,
         );
     }
@@ -130,11 +131,14 @@ fn judge(test: &mut Test, stops: &[Stop], entries: &[Entry], args: &RollArgs) {
     let figures = format!("{} outages: p50 {p50} p99 {p99} max {max} ms, at most {outage_max} at p99", outages.len());
     test.demand(&figures, !outages.is_empty() && p99 <= outage_max);
     let clean = stops.iter().filter(|stop| stop.clean).count();
-    test.demand(&format!("{clean} of {} stops ended with 0 and without SIGKILL", stops.len()), clean == stops.len());
+    test.demand(
+        &format!("{clean} of {} nodes exited with code 0 and without SIGKILL", stops.len()),
+        clean == stops.len(),
+    );
 }
 
 fn judge_returns(test: &mut Test, entries: &[Entry]) {
     let count = |recovered: bool| entries.iter().filter(|entry| entry.what == What::Returned { recovered }).count();
     let (given, anew) = (count(true), count(false));
-    test.demand(&format!("{given} returns to sessions, {anew} that began anew"), given > 0 && anew == 0);
+    test.demand(&format!("{given} sessions recovered, {anew} not recovered"), given > 0 && anew == 0);
 }

@@ -1,7 +1,7 @@
-//! One round: a burst, a fault, healing, quiet, and the judgement of what clients saw. Whoever has the nodes makes the fault.
+//! One round: start the load, let the caller inject a fault, wait for recovery, and check what clients saw.
 //!
-//! Invariants: a round begins and ends with every member in its rooms; the same rooms go through all rounds, and what was acked
-//! in one is owed by every later one.
+//! Invariants: a round begins and ends with every member in its rooms; all rounds use the same rooms, and a message
+//! acked in one round must be in the history of every later round.
 
 use std::collections::{BTreeMap, BTreeSet, HashSet};
 use std::ops::Range;
@@ -20,24 +20,24 @@ use crate::record::{Entry, Recorder, What};
 use crate::stage::{Door, Manner, Phase, Stage};
 use crate::{auditor, clock, returns};
 
-/// How long all clients may take to come in: nothing is promised of that, and a slow machine takes long.
+/// How long the clients may take to join. It is generous because join time is not under test.
 const ENTRY_PATIENCE: Duration = Duration::from_secs(60);
-/// How long everything that was begun may take to end after the healing.
+/// How long pending operations may take to complete after the cluster has recovered.
 const SETTLE_PATIENCE: Duration = Duration::from_secs(20);
-/// How long the burst goes on after the healing, at least.
+/// The minimum time for which publishing continues after the cluster has recovered.
 const AFTER: Duration = Duration::from_millis(1500);
-/// How often publishers get round all rooms in that time, at least: each room has to show that it is alive.
+/// The minimum number of publishes per room and publisher in that time, so that each room is shown to work.
 const LAPS: u32 = 2;
-/// How long nothing more may come before histories are read.
+/// The wait for in-flight deliveries before the histories are read.
 const QUIET: Duration = Duration::from_millis(500);
-/// Findings that are printed of one round.
+/// Limits the findings printed per round: a quarter of this number for each kind of anomaly.
 const SHOWN: usize = 12;
 
-/// Rounds on one cluster, and the sums over them.
+/// A series of rounds on one cluster, and their totals.
 pub struct Rounds {
     load: Load,
     manner: Manner,
-    /// The longest pause of an affected room, but for one in a hundred, in milliseconds.
+    /// The maximum p99 pause of affected rooms, in milliseconds.
     pause_max: u64,
     recorder: Rc<Recorder>,
     earlier: HashSet<(String, String)>,
@@ -48,68 +48,68 @@ pub struct Rounds {
     pauses: Pauses,
 }
 
-/// What a fault was.
+/// Describes an injected fault.
 #[derive(Default)]
 pub struct Fault {
-    /// For people.
+    /// A description for the report.
     pub what: String,
-    /// When it struck, see [`Fault::now`].
+    /// When the fault began, as returned by [`crate::now_ns`].
     pub at: u64,
-    /// Rooms that may pause for it.
+    /// The rooms whose delivery may pause.
     pub affected: BTreeSet<String>,
-    /// Rooms that both sides of a cut wrote to.
+    /// The rooms written on both sides of a partition.
     pub split: BTreeSet<String>,
-    /// The node that was cut off from the others, as its door is called.
+    /// The name of the node that was partitioned from the others, as in [`Door::name`].
     pub apart: Option<String>,
 }
 
 impl Fault {
-    /// One that begins now and may touch these rooms.
+    /// A fault that begins now and may affect these rooms.
     pub fn now(affected: &[String]) -> Fault {
         Fault { at: clock::now_ns(), affected: affected.iter().cloned().collect(), ..Fault::default() }
     }
 }
 
-/// A round that goes on.
+/// A round in progress.
 pub struct Round {
     pub(crate) stage: Rc<Stage>,
     pub(crate) official: Vec<Official>,
-    /// How long the burst goes on after the healing.
+    /// How long publishing continues after the cluster has recovered.
     after: Duration,
 }
 
 impl Round {
-    /// Nodes came or went: whoever loses its node goes to one of these.
+    /// Replaces the endpoints to which clients reconnect, after nodes were added or removed.
     pub fn set_doors(&self, doors: Vec<Door>) {
         self.stage.set_doors(doors);
     }
 
-    /// Every second member goes home for good.
+    /// Makes every second subscriber leave permanently.
     pub fn farewell(&self) {
         self.stage.farewell.cancel();
     }
 }
 
-/// What clients saw in a round.
+/// The client observations of a round.
 pub struct Evidence {
     pub(crate) entries: Vec<Entry>,
 }
 
-/// How clients came back that had lost their node.
+/// Statistics on the reconnects of clients that lost their node.
 #[derive(Clone, Copy, Debug)]
 pub struct Returns {
-    /// Connections that were made again.
+    /// The number of reconnects.
     pub count: usize,
-    /// The most of them within one second.
+    /// The most reconnects in any one second.
     pub fullest_second: usize,
-    /// Half of the members were away no longer, each time, in milliseconds.
+    /// The median outage of a member, in milliseconds.
     pub outage_p50: u64,
-    /// The same for all but one in a hundred.
+    /// The p99 outage of a member, in milliseconds.
     pub outage_p99: u64,
 }
 
 impl Evidence {
-    /// See [`Returns`].
+    /// Computes the reconnect statistics.
     pub fn returns(&self) -> Returns {
         let (comings, outages) = (returns::comings(&self.entries), returns::outages(&self.entries));
         Returns {
@@ -120,12 +120,12 @@ impl Evidence {
         }
     }
 
-    /// Clients that lost their connection since this moment of [`crate::now_ns`].
+    /// The number of clients that lost their connection since this time of [`crate::now_ns`].
     pub fn cut_off(&self, since: u64) -> usize {
         returns::cut_off(&self.entries, since)
     }
 
-    /// The most clients that came back in any one second of this span of [`crate::now_ns`].
+    /// The most reconnects in any one second of this span of [`crate::now_ns`].
     pub fn fullest_second(&self, span: &Range<u64>) -> usize {
         let comings = returns::comings(&self.entries);
         returns::most_in_a_second(&comings.into_iter().filter(|at| span.contains(at)).collect::<Vec<_>>())
@@ -133,16 +133,16 @@ impl Evidence {
 }
 
 impl Rounds {
-    /// No round yet; what clients see is also written to `record`, in place of what was there.
+    /// Creates an empty series. Client observations are also written to the file `record`, which is overwritten.
     ///
     /// # Errors
-    /// The file cannot be made.
+    /// The file cannot be created.
     pub fn new(load: Load, manner: Manner, pause_max: u64, record: &Path) -> Result<Rounds> {
         Ok(Rounds {
             load,
             manner,
             pause_max,
-            recorder: Rc::new(Recorder::create(record).with_context(|| format!("cannot make {}", record.display()))?),
+            recorder: Rc::new(Recorder::create(record).with_context(|| format!("cannot create {}", record.display()))?),
             earlier: HashSet::new(),
             begun: 0,
             clean: 0,
@@ -157,11 +157,11 @@ impl Rounds {
         self.load.names()
     }
 
-    /// Starts all clients and waits until every member is in its rooms and messages flow. `publishes(door, room)` says where whom
-    /// may publish.
+    /// Starts all clients and waits until every member has joined its rooms and messages flow. `publishes(endpoint,
+    /// room)` selects the rooms that each endpoint's publishers use.
     ///
     /// # Errors
-    /// Clients do not come in.
+    /// The clients do not join in time.
     pub async fn begin(&mut self, doors: Vec<Door>, publishes: impl Fn(usize, &str) -> bool) -> Result<Round> {
         self.begun += 1;
         let homes = doors.len();
@@ -173,16 +173,16 @@ impl Rounds {
             }
         };
         let waited = timeout(ENTRY_PATIENCE, all_in).await;
-        waited.with_context(|| format!("{} clients do not come in", stage.newcomers()))?;
+        waited.with_context(|| format!("{} clients did not join in time", stage.newcomers()))?;
         sleep(Duration::from_millis(300)).await;
         Ok(Round { stage, official, after: AFTER.max(self.load.lap(homes) * LAPS) })
     }
 
-    /// Lets everything come to its end now that the cluster is whole again, which took `healed`, reads histories through each of
-    /// `nodes`, and judges.
+    /// Ends the round after the cluster has recovered, which took `healed`: waits for pending operations, reads the
+    /// histories through each of `nodes`, and checks the record.
     ///
     /// # Errors
-    /// Something does not end, or a node does not tell its history.
+    /// A client does not stop, or a node does not return its history.
     pub async fn end(&mut self, round: Round, fault: Fault, nodes: &[Door], healed: Duration) -> Result<Evidence> {
         let Round { stage, official, after } = round;
         let (from, to) = (fault.at, clock::now_ns());
@@ -193,7 +193,7 @@ impl Rounds {
                 sleep(Duration::from_millis(100)).await;
             }
         };
-        // On a slow machine that takes longer; a room that still says nothing then is found.
+        // A slow machine needs longer. The checker reports any room that still has no ack after the timeout.
         let _ = timeout(SETTLE_PATIENCE, alive).await;
         stage.set_phase(Phase::Settle);
         let begin = Instant::now();
@@ -207,7 +207,7 @@ impl Rounds {
             client.end().await?;
         }
         stage.tasks.close();
-        timeout(SETTLE_PATIENCE, stage.tasks.wait()).await.context("clients do not end")?;
+        timeout(SETTLE_PATIENCE, stage.tasks.wait()).await.context("the clients did not stop in time")?;
         let entries = self.recorder.take().context("the record cannot be written")?;
         let promise = Promise {
             prefix: format!("{}.", stage.prefix),
@@ -227,7 +227,7 @@ impl Rounds {
         Ok(Evidence { entries })
     }
 
-    /// Adds a round to the sums and prints it.
+    /// Adds a round to the totals and prints its result.
     fn note(&mut self, verdict: &Verdict, pauses: &Pauses, what: &str, healed: Duration) {
         let slow = pauses.affected_p99() > self.pause_max;
         let clean = verdict.findings.is_empty() && !slow;
@@ -235,7 +235,7 @@ impl Rounds {
         self.counts += verdict.counts;
         self.pauses.extend(pauses);
         let word = if clean { "clean" } else { "NOT CLEAN" };
-        println!("round {} {word}: {what}; whole again after {:.1} s", self.begun, healed.as_secs_f64());
+        println!("round {} {word}: {what}; healthy again after {:.1} s", self.begun, healed.as_secs_f64());
         println!("  {}; {pauses}", verdict.counts);
         if slow {
             println!("  the pause is longer than {} ms", self.pause_max);
@@ -251,7 +251,7 @@ impl Rounds {
         if !found.is_empty() {
             println!("  {}", found.join(", "));
         }
-        // Some of each kind rather than many of the first.
+        // Print a few findings of each kind rather than many of the first kind.
         let mut shown: BTreeMap<Anomaly, usize> = BTreeMap::new();
         for finding in &verdict.findings {
             let kind = shown.entry(finding.anomaly).or_default();
@@ -262,14 +262,14 @@ impl Rounds {
         }
     }
 
-    /// A promise besides those of rooms.
+    /// Prints the result of an additional check and counts it as a round.
     pub fn demand(&mut self, what: &str, held: bool) {
         println!("{}: {what}", if held { "held" } else { "BROKEN" });
         self.begun += 1;
         self.clean += u32::from(held);
     }
 
-    /// Prints the sums; true when every round was clean.
+    /// Prints the totals. Returns true if every round was clean.
     pub fn finish(self) -> bool {
         let figures: Vec<String> =
             self.anomalies.iter().map(|(anomaly, count)| format!("{count} {}", anomaly.as_str())).collect();
@@ -281,7 +281,7 @@ impl Rounds {
     }
 }
 
-/// Those that were connected to this node.
+/// The sessions that were connected to this node at any time.
 fn sessions_of(entries: &[Entry], name: &str) -> BTreeSet<String> {
     let connected = |entry: &&Entry| matches!(&entry.what, What::Connected { node } if node == name);
     entries.iter().filter(connected).map(|entry| entry.who.clone()).collect()

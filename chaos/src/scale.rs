@@ -1,6 +1,6 @@
-//! `chaos form` and `chaos scale`: nodes that find each other, come and go as they should.
+//! `chaos form` and `chaos scale`: cluster formation, and adding and removing nodes.
 //!
-//! Invariant: a node leaves by SIGTERM and ends with 0; nothing may be lost and no epoch may change for it.
+//! Invariant: a node leaves on SIGTERM and exits with code 0, without message loss or an epoch change.
 
 use std::time::Duration;
 
@@ -13,34 +13,35 @@ use crate::cluster::Cluster;
 use crate::round::Fault;
 use crate::test::{Options, Test};
 
-/// What to try.
+/// Options of `chaos form`.
 #[derive(Clone, Debug, Args)]
 pub(crate) struct FormArgs {
-    /// The longest time in which three nodes may find each other, in milliseconds.
+    /// Maximum time for three nodes to form a cluster, in milliseconds.
     #[arg(long, default_value_t = 3000)]
     three_max: u64,
-    /// The same for five that are started at once.
+    /// Maximum time for five nodes, started at once, to form a cluster, in milliseconds.
     #[arg(long, default_value_t = 5000)]
     five_max: u64,
     #[command(flatten)]
     options: Options,
 }
 
-/// What to try.
+/// Options of `chaos scale`.
 #[derive(Clone, Debug, Args)]
 pub(crate) struct ScaleArgs {
     #[command(flatten)]
     options: Options,
 }
 
-/// Nodes find each other, and three publishers at once are seen in one order; true when all held.
+/// Checks that nodes form a cluster in time and that all clients see concurrent publishes in one order. Returns true if
+/// every check passed.
 pub(crate) async fn form(args: FormArgs) -> Result<bool> {
     let mut held = true;
     for (nodes, max) in [(3, args.three_max), (5, args.five_max)] {
         let (mut test, formed) =
             Test::start(args.options.clone().within(&format!("{nodes}")), nodes, nodes, None).await?;
         let formed = formed.as_millis();
-        test.demand(&format!("{nodes} nodes found each other in {formed} ms, at most {max}"), formed <= max.into());
+        test.demand(&format!("{nodes} nodes formed a cluster in {formed} ms, at most {max}"), formed <= max.into());
         let round = test.begin(|_, _| true).await?;
         let at = clock::now_ns();
         sleep(Duration::from_secs(2)).await;
@@ -50,7 +51,7 @@ pub(crate) async fn form(args: FormArgs) -> Result<bool> {
     Ok(held)
 }
 
-/// 3 → 5 → 2; true when the round was clean.
+/// Scales from three nodes to five and then to two. Returns true if the round was clean.
 pub(crate) async fn run(args: ScaleArgs) -> Result<bool> {
     let (mut test, _) = Test::start(args.options, 3, 5, None).await?;
     let round = test.begin(|_, _| true).await?;
@@ -59,7 +60,7 @@ pub(crate) async fn run(args: ScaleArgs) -> Result<bool> {
         round.stage.mark(&format!("start gw-{more}"));
         test.cluster.start(more)?;
     }
-    let grown = test.cluster.healed(Duration::from_secs(60)).await.context("five nodes do not become whole")?;
+    let grown = test.cluster.healed(Duration::from_secs(60)).await.context("the five nodes did not become healthy")?;
     println!("3 → 5 took {:.1} s", grown.as_secs_f64());
     round.stage.set_doors(test.cluster.doors());
     sleep(Duration::from_secs(2)).await;
@@ -79,7 +80,7 @@ pub(crate) async fn run(args: ScaleArgs) -> Result<bool> {
     test.finish().await
 }
 
-/// Waits until no more slots move, and tells how long each stood still.
+/// Waits until no more slots move, and returns a summary of how long the handovers froze them.
 async fn handovers(cluster: &Cluster) -> Result<String> {
     let freeze = |what| format!("starling_handover_freeze_seconds_{what}");
     let mut moved = cluster.metric(&freeze("count")).await?;
@@ -95,10 +96,11 @@ async fn handovers(cluster: &Cluster) -> Result<String> {
     let short = cluster.metric(&freeze("bucket{le=\"0.016\"}")).await?;
     let publishes = |what| format!("starling_publish_seconds_{what}");
     let (sum, count) = (cluster.metric(&publishes("sum")).await?, cluster.metric(&publishes("count")).await?);
-    // A handover is a round trip and a half between two nodes, and a publish is one: together they say what the machine adds.
+    // A handover takes 1.5 round trips between two nodes and a publish takes one. Comparing them shows how much of the
+    // freeze is due to the machine.
     Ok(format!(
-        "{moved} slots were handed over and stood still for {:.1} ms on average, {short} of them for 16 ms at most; a publish \
-         took {:.1} ms on average",
+        "{moved} slots were handed over and frozen for {:.1} ms on average, {short} of them for 16 ms at most; a \
+         publish took {:.1} ms on average",
         seconds * 1_000.0 / moved.max(1.0),
         sum * 1_000.0 / count.max(1.0)
     ))

@@ -1,8 +1,8 @@
-//! `chaos sessions`: kill -9 of the node that hundreds of official clients are on, in a burst of publishes; they come back to
-//! their sessions on other nodes.
+//! `chaos sessions`: SIGKILL to the node that serves hundreds of official clients during a burst of publishes. The
+//! clients must recover their sessions on other nodes.
 //!
-//! Invariants: the node is started again when everybody is back and not before, so whoever is back is elsewhere; what a session
-//! is owed is judged over all of its connections; time counts from the kill.
+//! Invariants: the node restarts only after all clients have reconnected, so they recover on other nodes; a session's
+//! deliveries are checked across all of its connections; times are measured from the kill.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -21,12 +21,12 @@ use crate::record::{Entry, What};
 use crate::round::{Fault, Round};
 use crate::test::{Options, Test};
 
-/// Clients of one process: more would measure the process.
+/// Clients per process. With more, the client process would be the bottleneck.
 const PER_PROCESS: usize = 100;
-/// How long all of them may take to come in, or back.
+/// How long all clients may take to join or to reconnect.
 const PATIENCE: Duration = Duration::from_secs(30);
 
-/// What to try.
+/// Options of `chaos sessions`.
 #[derive(Clone, Debug, Args)]
 pub(crate) struct SessionsArgs {
     /// Rounds of a burst, a kill and a restart; the nodes are killed in turn.
@@ -35,23 +35,23 @@ pub(crate) struct SessionsArgs {
     /// Official clients, each in two rooms, all on the node that is killed.
     #[arg(long, default_value_t = 300)]
     clients: usize,
-    /// The longest time from the kill until a client has its session again, but for one in a hundred, in milliseconds.
+    /// Maximum p99 time from the kill until a client has recovered its session, in milliseconds.
     #[arg(long, default_value_t = 3_000)]
     back_max: u64,
     #[command(flatten)]
     options: Options,
 }
 
-/// Times until clients had their sessions again, in milliseconds.
+/// The times until clients had recovered their sessions, in milliseconds.
 #[derive(Debug, Default, PartialEq, Eq)]
 struct Returns {
-    /// From the kill on.
+    /// Measured from the kill.
     whole: Vec<u64>,
-    /// The same without the pause that the client makes before it tries for the first time.
+    /// Measured from the kill, minus the client's own delay before its first reconnect attempt.
     beyond: Vec<u64>,
 }
 
-/// Kills so many times; true when every round was clean and everybody was back in time.
+/// Runs the rounds. Returns true if every round was clean and all sessions were recovered in time.
 pub(crate) async fn run(args: SessionsArgs) -> Result<bool> {
     let (mut test, _) = Test::start(args.options, 3, 3, None).await?;
     let balancer = Balancer::start(test.cluster.backends()).await?;
@@ -64,16 +64,16 @@ pub(crate) async fn run(args: SessionsArgs) -> Result<bool> {
         start(&mut round, args.clients, &balancer, &test.rooms).await?;
         let triples = test.triples().await?;
         sleep(Duration::from_millis(test.dice.between(200, 2_000))).await;
-        // What is promised is the loss of one node of a whole cluster.
+        // The guarantees cover the loss of one node from a healthy cluster.
         test.whole().await?;
         balancer.prefer(None);
         let at = clock::now_ns();
         let what = format!("killed {} with {} sessions", test.cluster.name(victim), args.clients);
         round.stage.mark(&what);
         test.cluster.kill(victim).await?;
-        // Time for everybody to notice.
+        // Give every client time to notice the disconnect.
         sleep(Duration::from_millis(200)).await;
-        all_in(&round.official).await.context("clients do not come back")?;
+        all_in(&round.official).await.context("the clients did not reconnect in time")?;
         test.cluster.start(victim)?;
         let fault = Fault { what, at, affected: touched(&triples, victim), ..Fault::default() };
         let back = Returns::of(&test.end(round, fault).await?, at);
@@ -82,20 +82,21 @@ pub(crate) async fn run(args: SessionsArgs) -> Result<bool> {
     }
     let (owed, p99) = (args.clients * args.rounds as usize, percentile(&all.whole, 99));
     test.demand(
-        &format!("{} of {owed} sessions were given back on another node", all.whole.len()),
+        &format!("{} of {owed} sessions were recovered on another node", all.whole.len()),
         all.whole.len() == owed,
     );
     test.demand(&format!("{all}; at most {} at p99", args.back_max), p99 <= args.back_max);
     test.finish().await
 }
 
-/// Starts so many official clients behind the balancer that come back to their sessions, and waits until they are in their rooms.
+/// Starts official clients with connection state recovery behind the balancer, and waits until they have joined their
+/// rooms.
 pub(crate) async fn start(round: &mut Round, clients: usize, balancer: &Balancer, rooms: &[String]) -> Result<()> {
     for (number, from) in (0..clients).step_by(PER_PROCESS).enumerate() {
         let some = PER_PROCESS.min(clients - from);
         round.official.push(official::start_returning(&round.stage, number, some, &balancer.door(), rooms)?);
     }
-    all_in(&round.official).await.context("clients do not come in")
+    all_in(&round.official).await.context("the clients did not join in time")
 }
 
 /// Waits until all clients of these processes are in their rooms.
@@ -109,7 +110,7 @@ async fn all_in(clients: &[Official]) -> Result<()> {
 }
 
 impl Returns {
-    /// Of the sessions that were given back after a kill at `killed`.
+    /// The recovery times after a kill at time `killed`.
     fn of(entries: &[Entry], killed: u64) -> Returns {
         let mut gone: BTreeMap<&str, u64> = BTreeMap::new();
         let mut paused: BTreeMap<&str, u64> = BTreeMap::new();
@@ -141,7 +142,11 @@ impl fmt::Display for Returns {
             format!("p50 {p50} p99 {p99} max {max} ms")
         };
         let (whole, beyond) = (figures(&self.whole), figures(&self.beyond));
-        write!(f, "{} sessions back after {whole}, beyond the clients' own first pause {beyond}", self.whole.len())
+        write!(
+            f,
+            "{} sessions recovered after {whole}; without the clients' first reconnect delay {beyond}",
+            self.whole.len()
+        )
     }
 }
 

@@ -1,7 +1,7 @@
-//! What all sessions of a round share: where the nodes are, what is recorded, and when to publish and when to end.
+//! The state that all clients of a round share: the endpoints, the recorder and the phase.
 //!
-//! Invariants: one thread; a session that has something unfinished counts in `open`, so that `open() == 0` means that every
-//! message has its answer and every member is in its rooms.
+//! Invariants: it is used on one thread; every unfinished operation is counted, so `pending() == 0` means that every
+//! message has a final reply and every member is in its rooms.
 
 use std::cell::{Cell, RefCell};
 use std::net::SocketAddr;
@@ -16,29 +16,29 @@ use crate::dice::Dice;
 use crate::record::{Recorder, What};
 use crate::trust::Trust;
 
-/// What sessions do now.
+/// The phase of a round, which determines what clients do.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Phase {
-    /// Publish.
+    /// Clients publish.
     Burst,
-    /// Publish nothing new; bring to an end what was begun.
+    /// Clients publish nothing new and complete their pending operations.
     Settle,
-    /// End.
+    /// Clients stop.
     Over,
 }
 
-/// How clients come back.
+/// How long clients wait before they reconnect.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Manner {
-    /// Soon, so that they see much of what is wrong.
+    /// A short fixed delay, so that clients observe as much of the fault as possible.
     #[default]
     Quick,
-    /// As the official client does by default: after 0.5 to 1.5 s, and later each time that fails.
+    /// The official client's default: 0.5 to 1.5 s, with exponential backoff.
     Official,
 }
 
 impl Manner {
-    /// How long a client that failed `failed` times in a row waits; `quick` if it comes soon.
+    /// The delay after `failed` consecutive failed attempts. `quick` is the delay of [`Manner::Quick`].
     pub(crate) fn pause(self, quick: Duration, failed: u32, dice: &mut Dice) -> Duration {
         match self {
             Manner::Quick => quick,
@@ -50,36 +50,36 @@ impl Manner {
     }
 }
 
-/// A node as clients know it.
+/// An endpoint to which clients connect: a node or a load balancer.
 #[derive(Clone, Debug)]
 pub struct Door {
-    /// The node's name, by which the record speaks of it.
+    /// The endpoint's name in the record.
     pub name: String,
-    /// Where it takes clients.
+    /// The address of the client port.
     pub address: SocketAddr,
-    /// Whom clients trust there; `None` where it speaks no TLS.
+    /// The certificate that clients trust; `None` if the endpoint does not use TLS.
     pub trust: Option<Trust>,
 }
 
 impl Door {
-    /// Where official clients connect.
+    /// The URL for official clients.
     pub(crate) fn url(&self) -> String {
         let scheme = if self.trust.is_some() { "https" } else { "http" };
         format!("{scheme}://{}", self.address)
     }
 }
 
-/// See the module.
+/// The state shared by the clients of one round.
 pub(crate) struct Stage {
     pub(crate) recorder: Rc<Recorder>,
     pub(crate) tasks: TaskTracker,
-    /// Begins every message's name.
+    /// The prefix of every message id in this round.
     pub(crate) prefix: String,
-    /// How clients come back.
+    /// The reconnect policy of the clients.
     pub(crate) manner: Manner,
-    /// From then on guests go home.
+    /// Cancelled when the subscribers marked with `leaves_early` must leave.
     pub(crate) farewell: CancellationToken,
-    /// Everybody who has not been in all of his rooms yet holds one.
+    /// Each client holds a clone until it has joined all of its rooms.
     newcomers: Rc<()>,
     doors: RefCell<Vec<Door>>,
     phase: watch::Sender<Phase>,
@@ -87,7 +87,7 @@ pub(crate) struct Stage {
 }
 
 impl Stage {
-    /// A round that begins with a burst.
+    /// Creates the state of a round in phase [`Phase::Burst`].
     pub(crate) fn new(recorder: Rc<Recorder>, prefix: String, doors: Vec<Door>, manner: Manner) -> Rc<Stage> {
         let (phase, _) = watch::channel(Phase::Burst);
         let (doors, open) = (RefCell::new(doors), RefCell::default());
@@ -95,57 +95,57 @@ impl Stage {
         Rc::new(Stage { recorder, tasks: TaskTracker::new(), prefix, manner, farewell, newcomers, doors, phase, open })
     }
 
-    /// Somebody is to come in; he is in all of his rooms when this is dropped.
+    /// Returns a guard that a client holds until it has joined all of its rooms.
     pub(crate) fn newcomer(&self) -> Rc<()> {
         self.newcomers.clone()
     }
 
-    /// How many have not come in yet.
+    /// The number of clients that have not yet joined all of their rooms.
     pub(crate) fn newcomers(&self) -> usize {
         Rc::strong_count(&self.newcomers) - 1
     }
 
-    /// The node that a session tries at its `attempt`, home first.
+    /// The endpoint for a client's connection attempt. Attempts cycle through the endpoints, starting at `home`.
     pub(crate) fn door(&self, home: usize, attempt: usize) -> Option<Door> {
         let doors = self.doors.borrow();
         doors.get((home + attempt) % doors.len().max(1)).cloned()
     }
 
-    /// All nodes from `home` on, as `(name, URL)`.
+    /// All endpoints as `(name, URL)`, starting at `home`.
     pub(crate) fn doors_from(&self, home: usize) -> Vec<(String, String)> {
         let doors = self.doors.borrow();
         let named = |door: &Door| (door.name.clone(), door.url());
         doors.iter().cycle().skip(home % doors.len().max(1)).take(doors.len()).map(named).collect()
     }
 
-    /// Nodes came or went.
+    /// Replaces the endpoints after nodes were added or removed.
     pub(crate) fn set_doors(&self, doors: Vec<Door>) {
         *self.doors.borrow_mut() = doors;
     }
 
-    /// The phase, and its changes.
+    /// Subscribes to the phase.
     pub(crate) fn phase(&self) -> watch::Receiver<Phase> {
         self.phase.subscribe()
     }
 
-    /// Goes on to the next phase.
+    /// Changes the phase.
     pub(crate) fn set_phase(&self, phase: Phase) {
         self.phase.send_replace(phase);
     }
 
-    /// A counter of what one session has open.
+    /// Registers a counter for one client's pending operations.
     pub(crate) fn counter(&self) -> Rc<Cell<usize>> {
         let counter = Rc::new(Cell::new(0));
         self.open.borrow_mut().push(counter.clone());
         counter
     }
 
-    /// What all sessions have open.
+    /// The number of pending operations of all clients.
     pub(crate) fn open(&self) -> usize {
         self.open.borrow().iter().map(|counter| counter.get()).sum()
     }
 
-    /// The test did something.
+    /// Records an action of the test, such as a kill.
     pub(crate) fn mark(&self, what: &str) {
         self.recorder.add("test", What::Mark { what: what.to_owned() });
     }

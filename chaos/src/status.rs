@@ -2,13 +2,13 @@
 
 use serde::Deserialize;
 
-/// What `starling status --json` says, as far as it matters here.
+/// The part of the output of `starling status --json` that the tests use.
 #[derive(Clone, Debug, Deserialize)]
 pub(crate) struct Status {
     pub(crate) cluster: Report,
 }
 
-/// See [`Status`].
+/// One node's view of the cluster.
 #[derive(Clone, Debug, Deserialize)]
 pub(crate) struct Report {
     members: Vec<Member>,
@@ -16,7 +16,7 @@ pub(crate) struct Report {
     safe_to_lose_one: bool,
     #[serde(default)]
     unsafe_because: Option<String>,
-    /// Absent in binaries that keep one copy and do not say so.
+    /// Absent in the reports of older binaries, which do not replicate.
     #[serde(default)]
     copies: u8,
 }
@@ -39,22 +39,22 @@ impl Report {
         self.members.iter().filter(|member| member.state == "alive").count()
     }
 
-    /// Names of those that are given up.
+    /// The names of the nodes that are declared down.
     pub(crate) fn down(&self) -> Vec<&str> {
         self.members.iter().filter(|member| member.state == "down").map(|member| member.node.as_str()).collect()
     }
 
-    /// Connections of a node; 0 if they are not known.
+    /// The number of connections of a node; 0 if it is unknown.
     pub(crate) fn connections(&self, node: &str) -> u64 {
         self.members.iter().find(|member| member.node == node).and_then(|member| member.connections).unwrap_or(0)
     }
 
-    /// Nodes that hold each message before anybody sees it.
+    /// The number of nodes that store a message before it is delivered.
     pub(crate) fn copies(&self) -> u8 {
         self.copies
     }
 
-    /// What keeps a cluster of so many from being whole; `None` if nothing does.
+    /// The reason why a cluster of `size` nodes is not healthy; `None` if it is healthy.
     pub(crate) fn ill(&self, size: usize) -> Option<String> {
         if self.alive() != size {
             return Some(format!("{} alive", self.alive()));

@@ -1,7 +1,6 @@
-//! `chaos stop`: SIGSTOP, some seconds, SIGCONT.
+//! `chaos stop`: suspends a node with SIGSTOP for some seconds, then resumes it with SIGCONT.
 //!
-//! Invariant: nothing that the woken node still has from before may reach a client as if it were valid: the judgement is the
-//! same as for a kill.
+//! Invariant: stale state of the resumed node must never reach a client. The checks are the same as for a kill.
 
 use std::time::Duration;
 
@@ -15,20 +14,20 @@ use crate::kill::{choose, touched};
 use crate::round::Fault;
 use crate::test::{Options, Test};
 
-/// What to try.
+/// Options of `chaos stop`.
 #[derive(Clone, Debug, Args)]
 pub(crate) struct StopArgs {
-    /// Rounds of a burst and a stop.
+    /// Rounds of a burst and a suspension.
     #[arg(long, default_value_t = 9)]
     rounds: u32,
-    /// How long a node stands still, in turn, in milliseconds.
+    /// Durations of the suspensions in milliseconds, used in turn.
     #[arg(long, value_delimiter = ',', default_values_t = [1_000, 2_500, 5_000, 9_000, 15_000])]
     lengths: Vec<u64>,
     #[command(flatten)]
     options: Options,
 }
 
-/// Stops so many times; true when every round was clean.
+/// Runs the rounds. Returns true if every round was clean.
 pub(crate) async fn run(args: StopArgs) -> Result<bool> {
     let (mut test, _) = Test::start(args.options, 3, 3, None).await?;
     for turn in 0..args.rounds {
@@ -45,9 +44,9 @@ pub(crate) async fn run(args: StopArgs) -> Result<bool> {
         sleep(Duration::from_millis(length)).await;
         round.stage.mark("SIGCONT");
         test.cluster.signal(victim, Signal::CONT)?;
-        // It has to notice first that it was away.
+        // Give the node time to detect that it was suspended.
         sleep(Duration::from_secs(1)).await;
-        let what = format!("stopped {what} for {length} ms");
+        let what = format!("suspended {what} for {length} ms");
         let fault = Fault { what, at, affected: touched(&triples, victim), ..Fault::default() };
         test.end(round, fault).await?;
     }

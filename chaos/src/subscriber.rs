@@ -1,7 +1,7 @@
-//! A client that is in its rooms, comes back when it is cut off, and asks for what it missed.
+//! A client that joins its rooms, reconnects after a disconnect, and requests the messages that it missed.
 //!
-//! Invariants: a cursor is where the last answer said the room is; a rejoin asks for everything behind it; now and then a
-//! room is joined again on a live connection, which must change nothing and moves the cursor on.
+//! Invariants: a room's cursor is the position in the last join reply; a rejoin requests everything after the cursor;
+//! rooms are also rejoined periodically on a live connection, which must only advance the cursor.
 
 use std::cell::Cell;
 use std::collections::{BTreeMap, HashMap};
@@ -16,29 +16,29 @@ use crate::record::{Place, What};
 use crate::stage::{Door, Phase, Stage};
 use crate::wire::{Wire, WireError};
 
-/// How long an answer to a join may take.
+/// The timeout of a join.
 const ANSWER_PATIENCE: Duration = Duration::from_secs(8);
-/// Pause before a node, or a refused join, is tried again.
+/// The delay before a reconnect, and before a refused join is retried.
 const RETRY: Duration = Duration::from_millis(150);
-/// What is asked for after a gap.
+/// The number of most recent messages requested after a gap.
 const LAST: u32 = 1000;
 
-/// What a subscriber is.
+/// The parameters of a subscriber.
 pub(crate) struct Subscriber {
     pub(crate) name: String,
     pub(crate) home: usize,
     pub(crate) rooms: Vec<String>,
-    /// How often one of the rooms is joined again.
+    /// The interval at which one of the rooms is rejoined.
     pub(crate) refresh: Duration,
-    /// When that is done for the first time on a connection.
+    /// The delay before the first periodic rejoin on a connection.
     pub(crate) turn: Duration,
-    /// Goes home before the end, when the stage says farewell.
+    /// Whether the subscriber leaves when the round's leave signal is given.
     pub(crate) is_guest: bool,
-    /// Until it has been in all of its rooms, see [`Stage::newcomer`].
+    /// Held until all rooms are joined; see [`Stage::newcomer`].
     pub(crate) newcomer: Option<Rc<()>>,
 }
 
-/// A join without an answer.
+/// A join that has no reply yet.
 struct Asked {
     room: usize,
     since: Option<Place>,
@@ -49,14 +49,14 @@ struct State {
     me: Subscriber,
     stage: Rc<Stage>,
     cursors: HashMap<usize, Place>,
-    /// Rooms to join, and from when on.
+    /// The rooms to join, each with the earliest time of the next attempt.
     missing: BTreeMap<usize, Instant>,
-    /// Rooms whose continuity is gone: the next join asks for the newest instead.
+    /// Rooms that reported a gap. Their next join requests the most recent messages instead of using the cursor.
     broken: Vec<usize>,
     asked: HashMap<u64, Asked>,
     next_question: u64,
     open: Rc<Cell<usize>>,
-    /// The last connection came about.
+    /// Whether the last connection attempt succeeded.
     came: bool,
 }
 
@@ -100,7 +100,7 @@ impl State {
         self.stage.recorder.add(&self.me.name, what);
     }
 
-    /// No room is joined.
+    /// Marks all rooms as not joined, before a new connection.
     fn begin(&mut self) {
         self.asked.clear();
         let now = Instant::now();
@@ -112,7 +112,7 @@ impl State {
         self.open.set(self.missing.len() + self.asked.len());
     }
 
-    /// One connection until it breaks.
+    /// Connects and receives until the connection fails.
     async fn serve(&mut self, door: &Door) -> Result<std::convert::Infallible, WireError> {
         self.came = false;
         let mut wire = Wire::connect(door).await?;
@@ -197,7 +197,7 @@ impl State {
                 if self.cursors.len() == self.me.rooms.len() {
                     self.me.newcomer = None;
                 }
-                // Messages of earlier rounds are not judged: whoever joined then is gone.
+                // Ignore messages of earlier rounds: the clients that were members then are gone.
                 let items = items.into_iter().filter(|item| item.mid.starts_with(&self.stage.prefix)).collect();
                 self.say(What::Joined { room: self.me.rooms[room].clone(), at, since, recovered, items });
             }

@@ -1,6 +1,6 @@
-//! Rounds on a cluster of processes: what is tried on it, and when it is whole.
+//! The harness that runs rounds on a cluster of processes and waits for the cluster to be healthy between them.
 //!
-//! Invariant: a round begins and ends with every node well.
+//! Invariant: a round begins and ends with every node healthy.
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -17,64 +17,64 @@ use crate::record::Entry;
 use crate::round::{Fault, Round, Rounds};
 use crate::stage::{Door, Manner};
 
-/// How long nodes may take to be well, at the start and after a fault.
+/// How long the cluster may take to become healthy, at the start and after a fault.
 const HEAL_PATIENCE: Duration = Duration::from_secs(60);
 
-/// What to try it on.
+/// Options common to all scenarios.
 #[derive(Clone, Debug, Args)]
 pub(crate) struct Options {
     /// The `starling` binary under test.
     #[arg(long, value_name = "FILE")]
     binary: PathBuf,
-    /// Where nodes keep data and logs, and where what clients saw is written.
+    /// The directory for the nodes' data and logs, and for the record of client observations.
     #[arg(long, value_name = "DIR")]
     dir: PathBuf,
-    /// Seed of all chance; printed, so that a run can be repeated.
+    /// Seed of the random choices; it is printed so that a run can be repeated.
     #[arg(long, default_value_t = 1)]
     seed: u64,
-    /// The longest pause of an affected room, but for one in a hundred, in milliseconds.
+    /// Maximum p99 delivery pause of the affected rooms, in milliseconds.
     #[arg(long, default_value_t = 3000)]
     pause_max: u64,
-    /// Show nothing, loudly, where nodes keep fewer copies of a message than this.
+    /// Skip the run (exit code 77) if the nodes store fewer copies of a message than this.
     #[arg(long, default_value_t = 0)]
     copies: u8,
     #[command(flatten)]
     load: Load,
-    /// How nodes stop, as a table of their configuration; empty = soon.
+    /// The content of the nodes' `[drain]` table. If empty, a short drain is used.
     #[arg(skip)]
     pub(crate) drain: String,
-    /// How clients come back.
+    /// The reconnect policy of the clients.
     #[arg(skip)]
     pub(crate) manner: Manner,
 }
 
 impl Options {
-    /// The same, in a folder inside.
+    /// The same options with a subdirectory of `dir`.
     pub(crate) fn within(mut self, folder: &str) -> Options {
         self.dir = self.dir.join(folder);
         self
     }
 }
 
-/// Why nothing can be shown here.
+/// The reason why a scenario cannot run here.
 #[derive(Debug, thiserror::Error)]
 #[error("{0}")]
 pub(crate) struct Skipped(pub(crate) String);
 
-/// A test of several rounds on one cluster.
+/// Runs several rounds on one cluster.
 pub(crate) struct Test {
     pub(crate) cluster: Cluster,
     pub(crate) dice: Dice,
     pub(crate) rooms: Vec<String>,
     rounds: Rounds,
-    /// Times that living nodes were given up until now.
+    /// How often live nodes have been declared down so far.
     given_up: usize,
-    /// The only way to the nodes, if there is one.
+    /// If set, the only endpoint that clients use, such as a load balancer.
     door: Option<Door>,
 }
 
 impl Test {
-    /// Starts `nodes` of at most `size` nodes and waits until they are well; how long that took.
+    /// Starts `nodes` of at most `size` nodes and waits until they are healthy. Also returns the time taken.
     pub(crate) async fn start(
         options: Options,
         nodes: usize,
@@ -86,7 +86,7 @@ impl Test {
         let record = options.dir.join("record.jsonl");
         (0..nodes).try_for_each(|index| cluster.start(index))?;
         let formed = cluster.healed(HEAL_PATIENCE).await.context("the cluster does not form")?;
-        let copies = cluster.report(0).await.context("gw-0 does not answer")?.copies();
+        let copies = cluster.report(0).await.context("gw-0 does not reply")?.copies();
         if copies < options.copies {
             return Err(
                 Skipped(format!("these nodes keep {copies} copies of a message, not {}", options.copies)).into()
@@ -98,7 +98,7 @@ impl Test {
         Ok((test, formed))
     }
 
-    /// Clients know nothing but this way to the nodes.
+    /// Makes clients connect only to this endpoint.
     pub(crate) fn set_door(&mut self, door: Door) {
         self.door = Some(door);
     }
@@ -107,12 +107,12 @@ impl Test {
         self.door.as_ref().map_or_else(|| self.cluster.doors(), |door| vec![door.clone()])
     }
 
-    /// Waits until the cluster is whole, and could lose a node if it keeps two copies.
+    /// Waits until the cluster is healthy and, with replication, can lose a node.
     pub(crate) async fn whole(&mut self) -> Result<()> {
         self.cluster.healed(HEAL_PATIENCE).await.map(drop)
     }
 
-    /// Who has which part in each room.
+    /// The replica set of each room.
     pub(crate) async fn triples(&self) -> Result<BTreeMap<String, Triple>> {
         let mut triples = BTreeMap::new();
         for room in &self.rooms {
@@ -126,25 +126,25 @@ impl Test {
         self.rounds.begin(self.doors(), publishes).await
     }
 
-    /// Waits for healing, lets everything come to its end, and judges; what clients saw.
+    /// Waits until the cluster is healthy, then ends and checks the round. Returns the recorded entries.
     pub(crate) async fn end(&mut self, round: Round, fault: Fault) -> Result<Vec<Entry>> {
         round.set_doors(self.doors());
         let healed = self.cluster.healed(HEAL_PATIENCE).await?;
         let seen = self.rounds.end(round, fault, &self.cluster.doors(), healed).await?;
         let given_up = self.cluster.given_up();
         if given_up > self.given_up {
-            println!("  nodes that lived were given up {} times in this round", given_up - self.given_up);
+            println!("  live nodes were declared down {} times in this round", given_up - self.given_up);
         }
         self.given_up = given_up;
         Ok(seen.entries)
     }
 
-    /// A promise besides those of rooms.
+    /// Records the result of an additional check.
     pub(crate) fn demand(&mut self, what: &str, held: bool) {
         self.rounds.demand(what, held);
     }
 
-    /// Ends the nodes and prints the sums; true when every round was clean.
+    /// Stops the nodes and prints the totals. Returns true if every round was clean.
     pub(crate) async fn finish(mut self) -> Result<bool> {
         for index in self.cluster.running() {
             let status = self.cluster.stop(index).await?;

@@ -1,6 +1,6 @@
-//! TLS for clients: which server they trust.
+//! The TLS configuration of the test clients.
 //!
-//! Invariant: every connection sees the server's certificate anew, since none resumes what an earlier one agreed on.
+//! Invariant: session resumption is disabled, so every connection verifies the server's current certificate.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -14,7 +14,7 @@ use tokio_rustls::rustls::client::Resumption;
 use tokio_rustls::rustls::pki_types::{CertificateDer, ServerName, pem::PemObject as _};
 use tokio_rustls::rustls::{ClientConfig, RootCertStore};
 
-/// Trust in one certificate.
+/// A TLS client configuration that trusts one certificate.
 #[derive(Clone, Debug)]
 pub struct Trust {
     file: PathBuf,
@@ -23,10 +23,10 @@ pub struct Trust {
 }
 
 impl Trust {
-    /// In the certificate that this PEM file has now, for servers of this name.
+    /// Trusts the certificate that is currently in this PEM file, for servers called `name`.
     ///
     /// # Errors
-    /// The file has no certificate, or the name is none.
+    /// The file contains no certificate, or `name` is not a valid server name.
     pub fn read(file: &Path, name: &str) -> Result<Trust> {
         let mut roots = RootCertStore::empty();
         let certificate = CertificateDer::from_pem_file(file);
@@ -36,12 +36,13 @@ impl Trust {
         Ok(Trust { file: file.to_owned(), name: ServerName::try_from(name.to_owned())?, config: Arc::new(config) })
     }
 
-    /// Shakes hands with a server, if it is trusted.
+    /// Performs the TLS handshake, which fails if the server is not trusted.
     pub(crate) async fn greet(&self, server: TcpStream) -> io::Result<TlsStream<TcpStream>> {
         TlsConnector::from(self.config.clone()).connect(self.name.clone(), server).await
     }
 
-    /// The variables by which Node.js and Python are told to trust the same; both read the file once, when they start.
+    /// The environment variables that make Node.js and Python trust the certificate. Both read the file once, at
+    /// startup.
     pub(crate) fn variables(&self) -> [(&str, &Path); 2] {
         ["NODE_EXTRA_CA_CERTS", "SSL_CERT_FILE"].map(|name| (name, self.file.as_path()))
     }

@@ -1,7 +1,7 @@
-//! One WebSocket connection that speaks Socket.IO in `/`: packets in, packets out.
+//! A minimal Socket.IO client connection to namespace `/`, over WebSocket.
 //!
-//! Invariants: a packet is handed out whole; pings are answered by whoever waits for the next packet; everything that waits
-//! is cancel safe, so that a session can wait for a packet and for its clock at once.
+//! Invariants: only complete packets are returned; pings are answered while the caller awaits the next packet;
+//! receiving is cancel safe, so a client can select on a packet and a timer.
 
 use std::time::Duration;
 
@@ -15,14 +15,14 @@ use tokio_util::either::Either;
 
 use crate::stage::Door;
 
-/// Any mask will do: masking protects proxies from browsers' scripts, and here is neither.
+/// A fixed mask is enough: masking only protects proxies from browser scripts.
 const MASK: [u8; 4] = [0x5a, 0xc3, 0x3c, 0xa5];
-/// How long a server may take to let a client in.
+/// The timeout for connecting, including the Socket.IO handshake.
 const CONNECT_PATIENCE: Duration = Duration::from_secs(3);
-/// How long it may say nothing: it pings every `cluster::PING_INTERVAL`.
+/// The read timeout. It exceeds the `ping_interval` that the test nodes are configured with.
 const SILENCE: Duration = Duration::from_secs(5);
 
-/// Why a connection is over.
+/// The reason why a connection ended.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum WireError {
     #[error("{0}")]
@@ -31,13 +31,13 @@ pub(crate) enum WireError {
     Frame(#[from] FrameError),
     #[error("closed")]
     Closed,
-    #[error("silent")]
+    #[error("timed out")]
     Silent,
-    #[error("wanted {wanted}, saw {seen}")]
+    #[error("expected {wanted}, received {seen}")]
     Unexpected { wanted: &'static str, seen: String },
 }
 
-/// See the module.
+/// A WebSocket connection to a node, joined to namespace `/`.
 pub(crate) struct Wire {
     stream: Either<TcpStream, TlsStream<TcpStream>>,
     rest: BytesMut,
@@ -46,7 +46,7 @@ pub(crate) struct Wire {
 }
 
 impl Wire {
-    /// Connects to a node and to its `/`.
+    /// Opens a WebSocket to the endpoint and connects to namespace `/`.
     pub(crate) async fn connect(door: &Door) -> Result<Wire, WireError> {
         timeout(CONNECT_PATIENCE, Wire::enter(door)).await.unwrap_or(Err(WireError::Silent))
     }
@@ -69,7 +69,7 @@ impl Wire {
         wire.upgraded().await?;
         wire.expect("0{", "an open packet").await?;
         wire.say("40");
-        wire.expect("40{", "a welcome to the namespace").await?;
+        wire.expect("40{", "a CONNECT reply").await?;
         Ok(wire)
     }
 
@@ -93,14 +93,14 @@ impl Wire {
         if packet.starts_with(start) { Ok(()) } else { Err(unexpected(wanted, &packet)) }
     }
 
-    /// Queues a packet; it leaves while somebody waits for the next one.
+    /// Queues a packet. It is written during the next call of `receive`.
     pub(crate) fn say(&mut self, packet: &str) {
         let mut frame = Vec::new();
         put_masked_text(&mut frame, &[packet.as_bytes()], MASK);
         self.out.extend_from_slice(&frame);
     }
 
-    /// The next packet that is no heartbeat; writes what is queued meanwhile. Cancel safe.
+    /// Writes the queued packets and returns the next packet that is not a heartbeat. Cancel safe.
     pub(crate) async fn packet(&mut self) -> Result<String, WireError> {
         loop {
             while let Some(packet) = self.whole()? {
@@ -110,7 +110,7 @@ impl Wire {
                 }
             }
             let step = async {
-                // What a client has to say always fits into the socket: it does not keep it from listening.
+                // The client's output always fits into the socket buffer, so writing never delays the read.
                 self.stream.write_all_buf(&mut self.out).await?;
                 self.stream.flush().await?;
                 self.stream.read_buf(&mut self.rest).await
@@ -139,7 +139,7 @@ impl Wire {
 }
 
 impl Door {
-    /// Whether a new client comes in.
+    /// Whether a new client can connect to this endpoint.
     pub async fn lets_in(&self) -> bool {
         Wire::connect(self).await.is_ok()
     }

@@ -1,5 +1,5 @@
-//! Fuzzes the WebSocket stream of a client, cut anywhere: a parser that is made anew between messages reads what one that
-//! was kept reads, up to the first error or close.
+//! Fuzzes a client's WebSocket stream, split at arbitrary points. A parser that is recreated between messages must read
+//! the same as one that is kept, up to the first error or close.
 
 #![no_main]
 
@@ -18,7 +18,7 @@ use frames::Frames;
 
 const MESSAGE_MAX: usize = 2_000;
 
-/// Bytes that came; what is written goes nowhere.
+/// A stream that reads the given bytes and discards writes.
 struct Given<'a>(&'a [u8]);
 
 impl Read for Given<'_> {
@@ -37,7 +37,7 @@ impl Write for Given<'_> {
     }
 }
 
-/// A reader of one client.
+/// The WebSocket reader of one client.
 struct Reader {
     context: Option<WebSocketContext>,
     frames: Frames,
@@ -71,7 +71,7 @@ impl Reader {
     }
 }
 
-// The first byte says where the stream is cut, again and again.
+// The first byte is the size of the pieces into which the stream is split.
 fuzz_target!(|data: &[u8]| {
     let Some((step, stream)) = data.split_first() else { return };
     let mut whole = Reader::new();
@@ -84,8 +84,8 @@ fuzz_target!(|data: &[u8]| {
             anew.context = None;
         }
     }
-    assert_eq!((&kept.seen, kept.ended), (&whole.seen, whole.ended), "cut every {step}");
-    assert_eq!((&anew.seen, anew.ended), (&whole.seen, whole.ended), "made anew, cut every {step}");
+    assert_eq!((&kept.seen, kept.ended), (&whole.seen, whole.ended), "split every {step} bytes");
+    assert_eq!((&anew.seen, anew.ended), (&whole.seen, whole.ended), "parser recreated, split every {step} bytes");
     if !whole.ended {
         let counts = |frames: &Frames| (frames.most_fragments(), frames.is_at_rest());
         assert_eq!(counts(&whole.frames), counts(&kept.frames));

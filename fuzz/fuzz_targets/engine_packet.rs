@@ -1,4 +1,4 @@
-//! Fuzzes one Engine.IO packet in text form: what can be read is written back as something that reads the same.
+//! Fuzzes one Engine.IO packet in text form: a decoded packet must survive an encode and decode round trip.
 
 #![no_main]
 

@@ -1,4 +1,4 @@
-//! Fuzzes what members and latecomers see of a publish: an item shows what was published, with its own bytes.
+//! Fuzzes the envelope of a published message: live members and history readers must get the published bytes.
 
 #![no_main]
 

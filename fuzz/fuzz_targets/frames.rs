@@ -1,4 +1,4 @@
-//! Fuzzes the reader of WebSocket frames: it stays inside its input, moves on, and reads back what it is written.
+//! Fuzzes the WebSocket frame reader: it must stay within its input, make progress, and round-trip with the writer.
 
 #![no_main]
 
@@ -14,7 +14,7 @@ fuzz_target!(|data: &[u8]| {
     }
     let mut messages = frame::messages(&Bytes::copy_from_slice(data));
     let good: Vec<_> = messages.by_ref().map_while(Result::ok).collect();
-    assert_eq!(messages.next(), None, "an error is the end");
+    assert_eq!(messages.next(), None, "iteration ends after an error");
     assert_eq!(messages.remaining(), 0);
     let mut written = Vec::new();
     good.iter().for_each(|message| frame::put_message(&mut written, message));

@@ -1,4 +1,4 @@
-//! Fuzzes files of `starling history` and what slots leave: any text is lines or a sentence, and lines have one meaning.
+//! Fuzzes the file format of `starling history`: any text yields records or an error, and records are unambiguous.
 
 #![no_main]
 

@@ -1,12 +1,12 @@
-//! Fuzzes PROXY protocol headers, as the client port reads them: what is taken of the stream is there, and a piece of a header
-//! asks for more.
+//! Fuzzes PROXY protocol headers as the client port parses them: the consumed length is within the input, and a partial
+//! header requests more bytes.
 
 #![no_main]
 
 use libfuzzer_sys::fuzz_target;
 use proxy_header::{Error, ParseConfig, ProxyHeader};
 
-/// The longest header of version 1: a piece of that length without an end is none.
+/// The maximum length of a version 1 header. Input of this length without a line end is invalid.
 const LINE_BYTES_MAX: usize = 107;
 const CONFIG: ParseConfig = ParseConfig { include_tlvs: false, allow_v1: true, allow_v2: true };
 

@@ -1,4 +1,4 @@
-//! Fuzzes what links say themselves, hello, roster and gossip: what is accepted settles into one form.
+//! Fuzzes the control messages of links (hello, roster and gossip): accepted input must re-encode to a stable form.
 
 #![no_main]
 

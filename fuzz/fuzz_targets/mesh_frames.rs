@@ -1,4 +1,4 @@
-//! Fuzzes the frames of links: torn anywhere a stream reads the same, and no body is larger than its stream allows.
+//! Fuzzes link framing: a stream must parse the same however it is split, and no body may exceed its stream's limit.
 
 #![no_main]
 

@@ -1,4 +1,4 @@
-//! Fuzzes messages of lanes and requests: a frame has exactly one form, and its address agrees with it.
+//! Fuzzes lane messages and requests: a frame has exactly one encoding, and its address is consistent with it.
 
 #![no_main]
 

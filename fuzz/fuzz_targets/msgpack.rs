@@ -1,5 +1,5 @@
-//! Fuzzes the msgpack parser with one message: a packet that comes out is within the limits, one that JSON clients can
-//! read as well, and the same when it is written and read again.
+//! Fuzzes the msgpack parser with one message: a decoded packet must be within the limits and survive a round trip
+//! through both the JSON and the msgpack parser.
 
 #![no_main]
 
@@ -11,7 +11,7 @@ use protocol::{
 };
 
 const LIMITS: DecoderLimits = DecoderLimits { attachments: 10, bytes: 2000, name_bytes: 64, json_depth: 64 };
-/// Head and arguments of a packet are counted together in JSON.
+/// A higher size limit for the round trip, because JSON counts a packet's header together with its arguments.
 const WIDE: DecoderLimits = DecoderLimits { bytes: 1 << 20, ..LIMITS };
 
 fuzz_target!(|data: &[u8]| {

@@ -1,5 +1,5 @@
-//! Fuzzes polling bodies of old clients, in all their forms: limits hold, and what can be read is written back as a body, and
-//! as a script, that reads the same.
+//! Fuzzes all forms of Engine.IO v3 polling bodies: the limits must hold, and decoded packets must survive a round trip
+//! as a body and as a JSONP script.
 
 #![no_main]
 
@@ -11,7 +11,7 @@ use protocol::engine::{
 };
 
 const LIMITS: Limits = Limits { bytes: 2000, packets: 16 };
-/// Bytes grow by a third as base64, and every packet gets its length.
+/// A higher size limit for the round trip: base64 adds a third, and every packet gets a length prefix.
 const WRITTEN: Limits = Limits { bytes: 4000, ..LIMITS };
 
 fuzz_target!(|data: &[u8]| {

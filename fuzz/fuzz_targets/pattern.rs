@@ -1,4 +1,4 @@
-//! Fuzzes names of rooms as rules write them: pattern, room and user are a line each; a slow reader agrees.
+//! Fuzzes room name patterns against a simple reference matcher. The input has three lines: pattern, room and user.
 
 #![no_main]
 
@@ -34,12 +34,12 @@ fuzz_target!(|text: &str| {
     };
     assert_eq!(pattern.fit(room, user), fit);
     assert_eq!(Pattern::literal(written).fit(room, user) == Fit::Yes, written == room);
-    // Stars are counted beside placeholders, never for them.
+    // A placeholder never ranks below a wildcard, and an additional wildcard lowers the rank.
     assert!(pattern.rank() >= Pattern::new(&shape).rank());
     assert!(pattern.rank() > Pattern::new(&format!("{written}*")).rank());
 });
 
-/// Whether the whole room fits: all places that the pattern may have reached, step by step.
+/// The reference matcher: tracks the set of reachable positions in the room name, one pattern token at a time.
 fn matches(mut pattern: &[u8], room: &[u8], user: &[u8]) -> bool {
     let mut reached = vec![false; room.len() + 1];
     reached[0] = true;

@@ -1,4 +1,4 @@
-//! Fuzzes polling bodies: limits hold, and what can be read is written back as a body that reads the same.
+//! Fuzzes polling bodies: the limits must hold, and decoded packets must survive a round trip.
 
 #![no_main]
 
@@ -13,7 +13,7 @@ fuzz_target!(|text: &str| {
     assert!(text.len() <= LIMITS.bytes && packets.len() <= LIMITS.packets);
     assert_eq!(packets.len(), text.split('\x1E').count());
     let written = payload::encode(&packets);
-    // Base64 without its padding is written with it.
+    // Encoding adds the padding that base64 input may lack.
     let limits = Limits { bytes: LIMITS.bytes + 2 * LIMITS.packets, ..LIMITS };
     assert_eq!(payload::decode(&written, limits), Ok(packets));
 });

@@ -1,4 +1,4 @@
-//! Fuzzes what the bridge reads of Redis, which is nobody's friend: replies, broadcasts, questions, plain messages.
+//! Fuzzes the untrusted input that the bridge reads from Redis: replies, broadcasts, requests and plain messages.
 
 #![no_main]
 

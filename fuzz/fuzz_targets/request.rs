@@ -1,4 +1,4 @@
-//! Fuzzes the query of a request: of a name that matters the first value counts, whatever stands around it.
+//! Fuzzes the query string of a request: for each known parameter the first value must win, whatever surrounds it.
 
 #![no_main]
 

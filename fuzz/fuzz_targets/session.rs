@@ -1,5 +1,5 @@
-//! Fuzzes one Engine.IO session, driven by a script: each line is a verb and what it takes. Whatever client and driver
-//! do, polls are answered once, messages keep their order, and the end comes once and last.
+//! Fuzzes one Engine.IO session with a script of one operation per line. For any sequence, each poll gets at most one
+//! response, messages keep their order, and the close is reported once and last.
 
 #![no_main]
 
@@ -20,13 +20,13 @@ use protocol::{
 #[path = "../../protocol/src/engine/session/tests/pace.rs"]
 mod pace;
 
-/// The session and what its peers know.
+/// The session under test, and the state that its client and its driver would have.
 struct World {
     session: Session,
     revision: Revision,
     now: Instant,
     open_polls: usize,
-    /// Numbers of the messages that were sent and did not leave yet.
+    /// The numbers of the messages that were sent and have not been output yet.
     sent: VecDeque<usize>,
     count: usize,
     closed: bool,
@@ -77,7 +77,7 @@ impl World {
             assert!(!self.closed, "{output:?} after the end");
             match output {
                 Output::PollAnswer(body) => {
-                    assert!(!body.is_empty() && self.open_polls > 0, "an answer to nobody");
+                    assert!(!body.is_empty() && self.open_polls > 0, "a response without an open poll");
                     self.open_polls -= 1;
                     match self.revision {
                         Revision::V4 => body.split('\x1E').for_each(|packet| self.see(packet)),
@@ -95,9 +95,9 @@ impl World {
         }
     }
 
-    /// The packets of an answer to an old client.
+    /// Checks the packets of an Engine.IO v3 polling response.
     fn see_row(&mut self, body: Bytes) {
-        let packets = v3::decode(body, Limits { bytes: usize::MAX, packets: usize::MAX }).expect("what we wrote");
+        let packets = v3::decode(body, Limits { bytes: usize::MAX, packets: usize::MAX }).expect("the session's output is valid");
         for packet in packets {
             if let Packet::Message(Message::Text(text)) = packet {
                 self.see(&format!("4{text}"));
@@ -105,7 +105,7 @@ impl World {
         }
     }
 
-    /// Messages may be missing only behind the end, so the next one is always the oldest.
+    /// Checks that a message is the oldest outstanding one. Messages may be dropped only after the close.
     fn see(&mut self, packet: &str) {
         if let Some(number) = packet.strip_prefix("4#") {
             assert_eq!(self.sent.pop_front().map(|sent| sent.to_string()).as_deref(), Some(number));
@@ -113,13 +113,13 @@ impl World {
     }
 }
 
-#[expect(clippy::disallowed_methods, reason = "a start for the hand-moved clock; there is no other way to get one")]
+#[expect(clippy::disallowed_methods, reason = "the manual clock needs a starting `Instant`, and there is no other way to get one")]
 fn start() -> Instant {
     Instant::now()
 }
 
 fuzz_target!(|script: &str| {
-    // The first line says how the session begins: `W` by WebSocket, `O` of an old client, `OW` both.
+    // The script's prefix selects the session: `W` for WebSocket, `O` for Engine.IO v3, `OW` for both.
     let (revision, rest) = script.strip_prefix('O').map_or((Revision::V4, script), |rest| (Revision::V3, rest));
     let transport = if rest.starts_with('W') { Transport::WebSocket } else { Transport::Polling };
     let mut world = World::new(transport, revision, start());

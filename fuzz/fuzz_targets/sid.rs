@@ -1,5 +1,5 @@
-//! Fuzzes session and socket ids: a text that is taken for one of ours is exactly the text of that id, and a key that did
-//! not make an id does not take it.
+//! Fuzzes session and socket ids: an accepted text must be the id's canonical text, and an id must be rejected under
+//! another key.
 
 #![no_main]
 
@@ -21,7 +21,7 @@ fuzz_target!(|data: &[u8]| {
             assert_eq!(sid.to_string(), text);
         }
         if let Some(place) = socket_id::place(text, &KEY) {
-            assert_eq!(socket_id::place(text, &OTHER), None, "{place:?} is nobody else's");
+            assert_eq!(socket_id::place(text, &OTHER), None, "{place:?} is invalid under another key");
         }
     }
     let Some(([a, b, c, d, e, f, random @ ..], _)) = data.split_first_chunk::<18>() else { return };

@@ -1,5 +1,5 @@
-//! Fuzzes the Socket.IO decoder with a sequence of messages, one in a line: `b` makes a binary one. Packets come out within
-//! the limits, survive being written as JSON, and being written as msgpack changes them once at most.
+//! Fuzzes the Socket.IO decoder with one message per line; the prefix `b` marks a binary message. Decoded packets must
+//! be within the limits, survive a JSON round trip, and be stable after one msgpack round trip.
 
 #![no_main]
 
@@ -11,7 +11,7 @@ use protocol::{
 };
 
 const LIMITS: DecoderLimits = DecoderLimits { attachments: 10, bytes: 2000, name_bytes: 64, json_depth: 64 };
-/// Numbers have more than one spelling: what was small may grow by being written.
+/// A higher size limit for round trips, because a number may be longer when it is re-encoded.
 const WIDE: DecoderLimits = DecoderLimits { bytes: 1 << 20, ..LIMITS };
 
 fuzz_target!(|data: &[u8]| {
@@ -42,17 +42,17 @@ fn check(packet: Packet) {
         assert!(first.zip(args.behind_name()).is_none_or(|(first, rest)| rest.starts_with(first)));
     }
     assert_eq!(again(&packet, Parser::Json), Ok(packet.clone()));
-    // Three bytes of JSON are at most nine of msgpack, whatever is named again.
+    // msgpack is at most three times the size of JSON, even if attachments are referenced repeatedly.
     let size = |parser| packet.encode_as(parser).messages().map(|message| message.len()).sum::<usize>();
     assert!(size(Parser::MsgPack) <= 3 * size(Parser::Json) + 64);
     match again(&packet, Parser::MsgPack) {
         Ok(plain) => assert_eq!(again(&plain, Parser::MsgPack), Ok(plain)),
-        // A name that is a number beyond all numbers.
+        // The only possible error is an event name that is an out-of-range number.
         Err(error) => assert_eq!(error, DecodeError::BadEventName),
     }
 }
 
-/// The packet, written and read.
+/// Encodes and decodes the packet.
 fn again(packet: &Packet, parser: Parser) -> Result<Packet, DecodeError> {
     let mut decoder = Decoder::for_parser(parser, WIDE);
     let mut last = None;

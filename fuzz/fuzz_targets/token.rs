@@ -1,4 +1,4 @@
-//! Fuzzes tokens of clients: nothing is believed that nobody signed, and what is signed means what it says.
+//! Fuzzes client tokens: an unsigned token must be rejected, and a signed one must yield exactly its claims.
 
 #![no_main]
 

@@ -1,4 +1,4 @@
-//! Fuzzes the way from JSON to msgpack that a whole room shares: frames become frames of the same packets, or nothing.
+//! Fuzzes the transcoding from JSON to msgpack that a room's members share: it must preserve the packets or fail.
 
 #![no_main]
 
@@ -9,11 +9,11 @@ use protocol::{
     socketio::{DecodeError, Decoder, DecoderLimits, Packet, Parser, transcode},
 };
 
-/// Nothing is refused that was let in before; the depth is what msgpack is written with.
+/// Limits that reject nothing that was accepted earlier. The depth is that of the msgpack encoder.
 const WIDE: DecoderLimits =
     DecoderLimits { attachments: usize::MAX, bytes: 1 << 20, name_bytes: usize::MAX, json_depth: 128 };
 
-// A line is a text message, or behind `b` a binary one, behind `r` frames as they are.
+// Each line is a text message, a binary message after the prefix `b`, or raw frames after the prefix `r`.
 fuzz_target!(|data: &[u8]| {
     let mut frames = Vec::new();
     for line in data.split(|byte| *byte == b'\n') {
@@ -25,24 +25,24 @@ fuzz_target!(|data: &[u8]| {
     }
     let frames = Bytes::from(frames);
     let Ok(json) = transcode(&frames, Parser::Json) else {
-        assert!(transcode(&frames, Parser::MsgPack).is_err(), "good in one parser only");
+        assert!(transcode(&frames, Parser::MsgPack).is_err(), "valid in only one parser");
         return;
     };
-    let Ok(msgpack) = transcode(&frames, Parser::MsgPack) else { panic!("good in one parser only") };
+    let Ok(msgpack) = transcode(&frames, Parser::MsgPack) else { panic!("valid in only one parser") };
     let packets = read(&frames, Parser::Json);
     assert!(packets.is_ok());
     assert_eq!(read(&json, Parser::Json), packets);
     assert!(msgpack.len() <= 3 * frames.len() + 64 * frames.len().min(1 << 16));
     match (read(&msgpack, Parser::MsgPack), packets) {
-        // Numbers beyond all numbers and attachments that are named again change once.
+        // Out-of-range numbers and repeatedly referenced attachments change in the first transcoding only.
         (Ok(plain), Ok(packets)) => {
             assert_eq!(plain.len(), packets.len());
             let mut again = Vec::new();
             plain.iter().for_each(|packet| packet.encode().put_frames(&mut again));
-            let again = transcode(&again.into(), Parser::MsgPack).expect("what was read");
+            let again = transcode(&again.into(), Parser::MsgPack).expect("decoded packets can be transcoded");
             assert_eq!(read(&again, Parser::MsgPack), Ok(plain));
         }
-        // An event whose name is a number beyond all numbers.
+        // The only possible error is an event name that is an out-of-range number.
         (Err(error), _) => assert_eq!(error, DecodeError::BadEventName),
         (Ok(_), Err(error)) => panic!("{error} only in JSON"),
     }

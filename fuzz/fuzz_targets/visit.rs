@@ -1,4 +1,4 @@
-//! Fuzzes what proxies and strangers say of themselves: only a trusted proxy is believed, and only what it wrote itself.
+//! Fuzzes the `X-Forwarded-*` headers: only a trusted proxy's headers count, and only the entries that it added itself.
 
 #![no_main]
 
@@ -17,7 +17,7 @@ const FORWARDED_FOR: HeaderName = HeaderName::from_static("x-forwarded-for");
 const PROXY: IpAddr = IpAddr::V4(Ipv4Addr::new(10, 0, 0, 1));
 const STRANGER: IpAddr = IpAddr::V4(Ipv4Addr::new(192, 0, 2, 9));
 
-// A line is a header: its first byte says which one. The first line says who comes.
+// The first line describes the connection. Each further line is a header, selected by its first byte.
 fuzz_target!(|data: &[u8]| {
     let mut lines = data.split(|byte| *byte == b'\n');
     let who = lines.next().unwrap_or_default();
@@ -52,7 +52,7 @@ fn by_a_stranger(guest: Guest, headers: &HeaderMap, trusted: &Networks) {
     ["x-forwarded-for", "x-forwarded-proto", "x-forwarded-host"].iter().for_each(|name| drop(own.remove(*name)));
     let visit = Visit::of(guest, headers, trusted);
     assert_eq!(visit.address, guest.address);
-    assert_eq!(visit, Visit::of(guest, &own, trusted), "a stranger was believed");
+    assert_eq!(visit, Visit::of(guest, &own, trusted), "the headers of an untrusted peer were used");
 }
 
 fn by_a_proxy(guest: Guest, headers: &HeaderMap, trusted: &Networks) {
@@ -63,15 +63,15 @@ fn by_a_proxy(guest: Guest, headers: &HeaderMap, trusted: &Networks) {
         headers.append(FORWARDED_FOR, HeaderValue::from_static(address));
         Visit::of(guest, &headers, trusted)
     };
-    assert_eq!(behind("1.1.1.1").address.to_string(), "1.1.1.1", "what the nearest proxy wrote");
-    assert_eq!(behind("10.2.3.4"), visit, "another proxy of ours on the way");
+    assert_eq!(behind("1.1.1.1").address.to_string(), "1.1.1.1", "the entry of the nearest proxy counts");
+    assert_eq!(behind("10.2.3.4"), visit, "a trusted proxy in the chain is skipped");
     let mut forged = HeaderMap::new();
     forged.append(FORWARDED_FOR, HeaderValue::from_static("6.6.6.6"));
     headers.iter().for_each(|(name, value)| {
         forged.append(name.clone(), value.clone());
     });
     if visit.address != guest.address {
-        assert_eq!(Visit::of(guest, &forged, trusted), visit, "what a client wrote");
+        assert_eq!(Visit::of(guest, &forged, trusted), visit, "an entry forged by the client is ignored");
     }
 }
 

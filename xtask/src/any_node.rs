@@ -1,21 +1,22 @@
-//! `cargo xtask any-node`: no sticky sessions, at length.
+//! `cargo xtask any-node`: a long test that the cluster works without sticky sessions.
 //!
-//! The script `xtask/e2e/any_node.mjs` starts three real processes behind a balancer that sends every request of a client to
-//! another node than the one before, then behind nginx and HAProxy, and lets official clients talk. This file builds and starts it.
+//! This file builds the server and runs `xtask/e2e/any_node.mjs`. The script runs official clients against three nodes:
+//! first behind a balancer that sends consecutive requests of a client to different nodes, then behind nginx and
+//! HAProxy.
 //!
-//! Invariant: release binaries, because hundreds of clients on a debug build would measure the build.
+//! Invariant: it uses release binaries, because a debug build cannot serve hundreds of clients in time.
 
 use crate::{install, run};
 use anyhow::Result;
 use clap::Args;
 
-/// Who talks, and how long.
+/// Options of `cargo xtask any-node`.
 #[derive(Args)]
 pub(crate) struct Options {
     /// Clients: a third each with default settings, WebSocket only and long-polling only.
     #[arg(long, default_value_t = 300)]
     clients: u32,
-    /// How long they talk behind each balancer.
+    /// Duration of the load behind each balancer, in seconds.
     #[arg(long, default_value_t = 60)]
     seconds: u32,
     /// Milliseconds between two messages of a client.

@@ -1,21 +1,21 @@
-//! `cargo xtask autobahn`: the WebSocket cases of the Autobahn suite against the acceptor that every client meets.
+//! `cargo xtask autobahn`: runs the WebSocket cases of the Autobahn suite against the client port.
 //!
-//! Invariants: the server is the echo example, which is the product with a handler; nothing in it knows of the suite. The
-//! driver and its pinned packages live in `xtask/autobahn`; the server is ended whatever comes of the run.
+//! Invariants: the server is the `echo` example, which has no code specific to the suite; the server is always stopped
+//! afterwards. The driver and its pinned packages are in `xtask/autobahn`.
 
 use crate::server::{self, Server};
 use crate::{install, run, steps};
 use anyhow::Result;
 use clap::Args;
 
-/// Which cases.
+/// Options of `cargo xtask autobahn`.
 #[derive(Args)]
 pub(crate) struct Options {
-    /// Cases such as `6.4.1` or `9.*`; all of them otherwise.
+    /// Cases such as `6.4.1` or `9.*` [default: all].
     cases: Vec<String>,
 }
 
-/// Runs the cases; true when each one that applies is as RFC 6455 has it.
+/// Runs the cases. Returns true if every applicable case conforms to RFC 6455.
 pub(crate) fn command(options: &Options) -> Result<bool> {
     let folder = run::root().join("xtask/autobahn");
     let python = install::environment("autobahn", &folder.join("requirements.txt"))?;
@@ -24,7 +24,7 @@ pub(crate) fn command(options: &Options) -> Result<bool> {
     let mut echo = run::command(run::target().join("debug/examples/echo"));
     let _server = Server::start(echo.args(["--engine", "--large", &port.to_string()]), port)?;
     let mut driver = run::command(python);
-    // The driver leaves no compiled files in the tree.
+    // `-B` keeps Python from writing bytecode files into the tree.
     driver.arg("-B").arg(folder.join("run.py"));
     driver.arg(format!("ws://127.0.0.1:{port}/engine.io/?EIO=4&transport=websocket")).args(&options.cases);
     Ok(run::tee(&mut driver)?.success)

@@ -1,23 +1,24 @@
-//! `cargo xtask backend`: how much a backend can publish over one node, and what it costs a node when its backend stalls.
+//! `cargo xtask backend`: measures the publish throughput of one node's HTTP API, and the cost of a stalled backend.
 //!
-//! The script `xtask/e2e/backend.mjs` starts the process and is client and backend at once. This file builds and starts it.
+//! This file builds the server and runs `xtask/e2e/backend.mjs`, which starts a node and acts as both client and
+//! backend.
 //!
-//! Invariant: a release binary, because a debug build's latency says nothing.
+//! Invariant: it uses a release binary, because the latency of a debug build is not representative.
 
 use crate::{install, run};
 use anyhow::Result;
 use clap::Args;
 
-/// What to measure.
+/// Options of `cargo xtask backend`.
 #[derive(Args)]
 pub(crate) struct Options {
-    /// How long each rate of publishes is held.
+    /// Duration of each publish rate, in seconds.
     #[arg(long, default_value_t = 8)]
     seconds: u32,
-    /// Publishes a second that have to be answered in time.
+    /// Publishes per second that the node must acknowledge in time.
     #[arg(long, default_value_t = 2_000)]
     wanted: u32,
-    /// How long the backend says nothing.
+    /// Seconds for which the backend does not reply.
     #[arg(long, default_value_t = 30)]
     stall: u32,
     /// Only one part: `publishes` or `stalls`.

@@ -1,11 +1,11 @@
-//! `cargo xtask bench`: Starling beside others, alternating, in one run on this machine.
+//! `cargo xtask bench`: measures Starling and other servers alternately, in one run on this machine.
 //!
-//! Absolute figures move with the machine: only ratios within one run are compared, which is why the peers take turns in
-//! every round. `contest` says what is compared and drives it; `single` has the loads of one server, `cluster` those of three;
-//! `peers` and `trio` start them.
+//! Absolute results vary with the machine, so only ratios within a run are compared and the peers alternate in every
+//! round. `suite` defines and runs a comparison. `single` and `cluster` hold the scenarios for one and for three
+//! servers; `peers` and `three_servers` start the servers.
 //!
-//! Invariants: release builds; a run that calls itself invalid is marked, never dropped; the page is written from what was
-//! measured and says how.
+//! Invariants: release builds are used; a measurement that the generator reports as invalid is marked, never dropped;
+//! the page is generated from the measurements and states the method.
 
 mod cluster;
 mod contest;
@@ -24,30 +24,32 @@ use contest::{Contest, Scenario, Sharing, Turn};
 use peers::Peer;
 use std::path::{Path, PathBuf};
 
-/// Cores that others may use during a turn before it is taken again.
+/// A measurement is repeated if other programs used more cores than this during it.
 const OTHERS_MAX: f64 = 0.3;
-/// How often a turn is taken at most; the quietest one counts, and its page says how quiet it was.
+/// The maximum number of attempts per measurement. The attempt with the least background load counts, and the page
+/// reports that load.
 const TRIES: u32 = 3;
 
-/// How long to measure.
+/// Options of `cargo xtask bench`.
 #[derive(Args)]
 pub(crate) struct Options {
-    /// Rounds; each peer has one turn per scenario in each.
+    /// Number of rounds; each measures every peer once per scenario.
     #[arg(long, default_value_t = 3)]
     rounds: u32,
-    /// Only peers whose name contains this; repeatable. Nothing is written then: the page compares all.
+    /// Only peers whose name contains this; repeatable. The page is then not written, because it compares all peers.
     #[arg(long)]
     peer: Vec<String>,
-    /// Only scenarios whose name contains this, or ends so if a colon follows; repeatable. The tables of the others stay as they are.
+    /// Only scenarios whose name contains this (with a trailing colon: ends with it); repeatable. Other tables of the
+    /// page are kept.
     #[arg(long)]
     scenario: Vec<String>,
     /// Print the result without writing the page.
     #[arg(long)]
     dry_run: bool,
-    /// Measure three servers that are one system; writes docs/benchmarks-cluster.md instead of docs/benchmarks.md.
+    /// Measure clusters of three servers; writes docs/benchmarks-cluster.md instead of docs/benchmarks.md.
     #[arg(long)]
     cluster: bool,
-    /// Take every turn once, however busy the machine is: to try the command, not to measure.
+    /// Do not repeat measurements on a busy machine. For testing the command, not for measuring.
     #[arg(long)]
     once: bool,
     /// Take `starling` and `loadtest` from this folder instead of building them.
@@ -55,7 +57,8 @@ pub(crate) struct Options {
     binaries: Option<PathBuf>,
 }
 
-/// Builds everything, runs the contest, prints and writes the result; true when Starling kept what it promises throughout.
+/// Builds the servers, runs the suite, and prints and writes the results. Returns true if Starling violated no delivery
+/// guarantee.
 pub(crate) fn command(options: &Options) -> Result<bool> {
     let contest = if options.cluster { &cluster::CONTEST } else { &single::CONTEST };
     let scenarios: Vec<_> =
@@ -88,16 +91,18 @@ pub(crate) fn command(options: &Options) -> Result<bool> {
         println!("written to {}", contest.file);
     }
     let broken: Vec<&Turn> = turns.iter().filter(|turn| turn.is_broken).collect();
-    broken.iter().for_each(|turn| println!("{}, {}: not what we promise; see above", turn.scenario, turn.peer));
+    broken
+        .iter()
+        .for_each(|turn| println!("{}, {}: a delivery guarantee was violated; see above", turn.scenario, turn.peer));
     Ok(broken.is_empty())
 }
 
-/// Whether a name contains one of these parts; everything is wanted where none is given.
+/// Whether `name` contains one of `parts`; true if `parts` is empty.
 fn is_wanted(name: &str, parts: &[String]) -> bool {
     parts.is_empty() || parts.iter().any(|part| name.contains(part))
 }
 
-/// One heat; run again, a few times, while somebody else uses the machine.
+/// Measures the peers, and repeats that up to `tries` times in all while other programs load the machine.
 fn quiet_heat(
     contest: &Contest,
     scenario: &'static Scenario,
@@ -111,7 +116,7 @@ fn quiet_heat(
         if others(&turns) <= OTHERS_MAX {
             break;
         }
-        println!("others used {:.2} cores meanwhile: once more", others(&turns));
+        println!("other programs used {:.2} cores; measuring again", others(&turns));
         let again = contest::heat(contest, scenario, peers, binaries)?;
         if others(&again) < others(&turns) {
             turns = again;

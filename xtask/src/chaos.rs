@@ -1,7 +1,6 @@
-//! `cargo xtask chaos`: real nodes that are really killed, stopped, cut off and scaled (crate `chaos`); this file builds and
-//! starts it.
+//! `cargo xtask chaos`: builds and runs the `chaos` crate, which injects faults into real node processes.
 //!
-//! Invariant: release binaries unless told otherwise, because a debug build's pauses say nothing.
+//! Invariant: release binaries are the default, because the pauses of a debug build are not representative.
 
 use crate::{counts::Count, install, run, steps};
 use anyhow::{Context as _, Result, bail};
@@ -9,22 +8,22 @@ use clap::Args;
 use std::path::PathBuf;
 use std::process::Command;
 
-/// What test runners take for "skipped"; handed on, so that nobody takes it for a pass or a failure.
+/// The exit code for "skipped". It is passed on, so that a skipped run counts neither as a pass nor as a failure.
 const EXIT_SKIPPED: i32 = 77;
 
 /// The released version, from which `upgrade` starts unless `--from` names a binary.
 const RELEASED: &str = "439ba1d";
 
-/// What to run.
+/// Options of `cargo xtask chaos`.
 #[derive(Args)]
 pub(crate) struct Options {
     /// Test this server instead of building one.
     #[arg(long, value_name = "FILE")]
     binary: Option<PathBuf>,
-    /// Debug builds.
+    /// Use debug builds.
     #[arg(long)]
     debug: bool,
-    /// Where data, logs and records go [default: a folder of its own in the target folder].
+    /// The directory for data, logs and records [default: `chaos` in the target directory].
     #[arg(long, value_name = "DIR")]
     dir: Option<PathBuf>,
     /// `form`, `kill`, `stop`, `cut`, `loss`, `scale`, `roll`, `sessions`, `operations` or `upgrade`, and its options:
@@ -33,7 +32,7 @@ pub(crate) struct Options {
     chaos: Vec<String>,
 }
 
-/// Builds and runs; true when every promise held.
+/// Builds and runs the scenario. Returns true if every guarantee held.
 pub(crate) fn command(options: &Options) -> Result<bool> {
     install::npm()?;
     if options.binary.is_some() {
@@ -80,8 +79,8 @@ fn build_released(debug: bool) -> Result<PathBuf> {
     Ok(target.join(output).join("starling"))
 }
 
-/// The short forms of `cargo xtask test`: nodes that find each other, one order for all, kills, more nodes and fewer, a rolling
-/// restart, sessions that outlive their node, every kind of operation on stored history. Counted in rounds.
+/// Runs the short scenarios of `cargo xtask test`: cluster formation, kills, scaling, a rolling restart, session
+/// recovery and operations on stored history. Each round counts as one test.
 pub(crate) fn short() -> Result<Count> {
     install::npm()?;
     steps::build()?;
@@ -95,13 +94,13 @@ pub(crate) fn short() -> Result<Count> {
 /// Every kind of step of `operations`, ordered so that the rolling restart has three nodes, not five, and is short.
 const EVERY_OPERATION: &str = "restart,crash,full-stop,new-disk,rolling-restart,full-stop-grow,scale-down,scale-up";
 
-/// Debug builds on a busy machine are slower than what is promised, which release builds show. Where nodes keep one copy of a
-/// message, a kill shows only that.
+/// The arguments of the short scenarios. The time limits are relaxed for debug builds on a busy machine. The kill
+/// scenario is skipped unless the nodes replicate.
 const SHORT: [&[&str]; 6] = [
     &["form", "--three-max", "6000", "--five-max", "10000"],
     &["kill", "--rounds", "3", "--copies", "2", "--pause-max", "6000", "--rate", "150"],
     &["scale", "--pause-max", "6000", "--rate", "100"],
-    // As many clients as it takes for the fullest second to be near the mean.
+    // Enough clients that the peak reconnect rate is close to the mean.
     &[
         "roll",
         "--rooms",
@@ -118,7 +117,7 @@ const SHORT: [&[&str]; 6] = [
         "4000",
         "--outage-max",
         "6000",
-        // All at once would be four times the mean.
+        // If all clients reconnected at once, the peak would be four times the mean.
         "--haste-max",
         "2.5",
     ],
@@ -135,7 +134,7 @@ fn rounds(chaos: &mut Command, kind: &str) -> Result<Count> {
     }
     let count = counted(&finished.output)?;
     if !finished.success && count.failed == 0 {
-        bail!("chaos {kind} came to no end");
+        bail!("chaos {kind} did not finish");
     }
     Ok(count)
 }
@@ -151,7 +150,7 @@ fn counted(output: &str) -> Result<Count> {
     for count in output.lines().filter_map(line) {
         *sum.get_or_insert_default() += count;
     }
-    sum.context("it counted no rounds")
+    sum.context("chaos printed no round count")
 }
 
 #[cfg(test)]

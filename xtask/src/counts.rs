@@ -1,14 +1,14 @@
-//! Reading how many tests passed and failed from what each runner prints.
+//! Parses the numbers of passed and failed tests from the output of each test runner.
 //!
-//! Invariants: a runner whose summary is missing is an error, and so is one that ran nothing, except for doc tests, which a
-//! workspace need not have; a test that passed on its second try has passed and is counted as flaky, too.
+//! Invariant: a missing summary is an error. So is a run without tests, except for doc tests, which a workspace need
+//! not have.
 
 use anyhow::{Context, Result, bail};
 use std::collections::BTreeSet;
 use std::ops::AddAssign;
 use std::path::PathBuf;
 
-/// Tests that passed and failed.
+/// The numbers of tests that passed and failed.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Count {
     pub(crate) passed: u64,
@@ -18,10 +18,10 @@ pub(crate) struct Count {
 }
 
 impl Count {
-    /// A check that is one thing and passed.
+    /// A single check that passed.
     pub(crate) const ONE: Count = Count::of(1, 0);
 
-    /// So many passed, so many failed.
+    /// A count with these numbers.
     pub(crate) const fn of(passed: u64, failed: u64) -> Count {
         Count { passed, failed, flaky: 0 }
     }
@@ -46,7 +46,7 @@ impl AddAssign for Count {
     }
 }
 
-/// `Summary [ 1.2s] 45 tests run: 44 passed (1 slow, 2 flaky), 1 failed, 0 skipped`.
+/// Parses `Summary [ 1.2s] 45 tests run: 44 passed (1 slow), 1 failed, 0 skipped`.
 pub(crate) fn nextest(output: &str) -> Result<Count> {
     let line = output.lines().rev().find(|line| line.trim_start().starts_with("Summary ["));
     let (_, tail) = line.and_then(|line| line.split_once("run:")).context("nextest printed no summary")?;
@@ -63,12 +63,12 @@ pub(crate) fn nextest(output: &str) -> Result<Count> {
     something_ran(count, "nextest")
 }
 
-/// The sum of `test result: ok. 3 passed; 0 failed; …` over all crates; crates without doc tests print zeros, and all may.
+/// Sums the lines `test result: ok. 3 passed; 0 failed; …` of all crates. The sum may be zero.
 pub(crate) fn libtest(output: &str) -> Result<Count> {
     let (mut count, mut crates) = (Count::default(), 0);
     for line in output.lines().filter(|line| line.starts_with("test result:")) {
         crates += 1;
-        let (_, tail) = line.split_once(". ").context("a test result without figures")?;
+        let (_, tail) = line.split_once(". ").context("a `test result` line has no counts")?;
         for part in tail.split(';') {
             match part.trim().split_once(' ') {
                 Some((n, "passed")) => count.passed += number(n)?,
@@ -83,12 +83,12 @@ pub(crate) fn libtest(output: &str) -> Result<Count> {
     Ok(count)
 }
 
-/// Node's own runner: `ℹ pass 12` and `ℹ fail 0` (or `# pass 12` when it prints TAP).
+/// Parses the summary of Node's test runner: `ℹ pass 12` and `ℹ fail 0`, or `# pass 12` in TAP format.
 pub(crate) fn node(output: &str) -> Result<Count> {
     let figure = |name: &str| -> Result<u64> {
         let words = |line: &str| line.split_whitespace().map(str::to_owned).collect::<Vec<_>>();
         let found = output.lines().rev().map(words).find(|words| words.len() == 3 && words[1] == name);
-        number(&found.with_context(|| format!("node printed no `{name}` figure"))?[2])
+        number(&found.with_context(|| format!("node printed no `{name}` count"))?[2])
     };
     let failed = figure("fail")? + figure("cancelled")?;
     something_ran(Count::of(figure("pass")?, failed), "node")

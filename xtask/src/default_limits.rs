@@ -1,6 +1,6 @@
-//! `cargo xtask default-limits`: the default limits as a whole, with a crowd of stock clients behind nginx.
+//! `cargo xtask default-limits`: checks that the default limits admit many unmodified clients behind nginx.
 //!
-//! This file builds the release binary and starts `xtask/e2e/default_limits.mjs`, which does the work.
+//! This file builds the release binary and runs `xtask/e2e/default_limits.mjs`.
 
 use crate::{install, run};
 use anyhow::Result;
@@ -12,7 +12,7 @@ pub(crate) struct Options {
     /// Clients, from ten addresses: a third each with default settings, WebSocket only and long-polling only.
     #[arg(long, default_value_t = 2_000)]
     clients: u32,
-    /// How long they talk. One of the three nodes drains after a third of that time.
+    /// Duration of the load in seconds. One of the three nodes drains after a third of that time.
     #[arg(long, default_value_t = 60)]
     seconds: u32,
     /// Milliseconds between two messages of a client.

@@ -11,10 +11,10 @@ use crate::{install, run, steps};
 use anyhow::{Context, Result, bail};
 use std::path::{Path, PathBuf};
 
-/// How long the commands of one page may take together, in seconds.
+/// The time limit for all commands of one page, in seconds.
 const PAGE_SECONDS_MAX: &str = "120";
 
-/// What a block of a page asks for.
+/// A code block of a page that is run or written to a file.
 #[derive(Debug, PartialEq, Eq)]
 enum Block {
     /// Shell commands, and the line of the page where they begin.
@@ -30,7 +30,7 @@ pub(crate) fn run() -> Result<Count> {
     install::languages()?;
     install::openssl()?;
     let python = install::python()?;
-    // Node.js looks for packages in the folders above a program too: all pages find this one.
+    // Node.js also searches parent folders for packages, so every page finds this link.
     let packages = folder().join("node_modules");
     std::fs::create_dir_all(&packages)?;
     link(&install::client()?, &packages.join("starling-client"))?;
@@ -101,17 +101,17 @@ fn parse(page: &str) -> Result<Vec<Block>> {
     Ok(blocks)
 }
 
-/// Where each page has a folder of its own.
+/// The directory that holds each page's working directory.
 fn folder() -> PathBuf {
     run::target().join("docs")
 }
 
-/// Makes `link` lead to `target`, wherever it led before.
+/// Creates or replaces a symbolic link to `target`.
 fn link(target: &Path, link: &Path) -> Result<()> {
     if link.is_symlink() {
         std::fs::remove_file(link)?;
     }
-    std::os::unix::fs::symlink(target, link).with_context(|| format!("cannot make {}", link.display()))
+    std::os::unix::fs::symlink(target, link).with_context(|| format!("cannot create {}", link.display()))
 }
 
 fn run_page(name: &str, blocks: &[Block], python: &Path) -> Result<()> {
@@ -121,7 +121,7 @@ fn run_page(name: &str, blocks: &[Block], python: &Path) -> Result<()> {
     }
     std::fs::create_dir_all(&folder)?;
     link(&install::e2e().join("node_modules"), &folder.join("node_modules"))?;
-    // What the page left running is stopped before the next page wants the same ports.
+    // The trap stops the page's background processes, because the next page uses the same ports.
     let mut script = String::from("set -euo pipefail\ntrap 'kill $(jobs -p) 2>/dev/null || true; wait' EXIT\n");
     for block in blocks {
         match block {
@@ -140,7 +140,7 @@ fn run_page(name: &str, blocks: &[Block], python: &Path) -> Result<()> {
     Ok(())
 }
 
-/// Writes the files that a page shows, for a test that uses them otherwise than the page's own commands.
+/// Writes the `file=NAME` blocks of a page into `folder`, without running the page's commands.
 pub(crate) fn write_files(page: &str, folder: &Path) -> Result<()> {
     for block in parse(page)? {
         if let Block::File { name, text } = block {
@@ -152,7 +152,7 @@ pub(crate) fn write_files(page: &str, folder: &Path) -> Result<()> {
 
 fn write_inside(folder: &Path, name: &str, text: &str) -> Result<()> {
     if Path::new(name).components().count() != 1 {
-        bail!("`file={name}`: a plain file name is wanted");
+        bail!("`file={name}` must be a plain file name");
     }
     std::fs::write(folder.join(name), text).with_context(|| format!("cannot write {name}"))
 }

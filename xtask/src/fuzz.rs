@@ -1,9 +1,8 @@
-//! `cargo xtask fuzz`: every decoder that reads bytes of others against inputs that a fuzzer makes up, one target after
-//! another.
+//! `cargo xtask fuzz`: fuzzes every decoder of untrusted input, one target after another.
 //!
-//! Invariants: nothing in the tree changes: what the fuzzer learns and what it breaks on stay under `target/fuzz`, the
-//! seeds are only read. A crash, a hang of two seconds and an allocation beyond the limits all count, and do not keep the
-//! other targets from running.
+//! Invariants: the tree is not modified: the corpus and crash artifacts go to `target/fuzz`, and the seeds are only
+//! read. A crash, a hang of two seconds and an allocation beyond the limits each fail the target, and the other targets
+//! still run.
 
 use crate::{clock, counts::Count, run};
 use anyhow::{Context, Result, bail};
@@ -11,31 +10,31 @@ use clap::Args;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-/// The fuzzer's version on a machine that has none.
+/// The version of cargo-fuzz that is installed if it is missing.
 const CARGO_FUZZ: &str = "0.13.2";
 /// The folder of the targets, from the root of the tree.
 const FOLDER: &str = "fuzz";
-/// What one input may take: a node gives a client no more.
+/// The memory and time limits for one input.
 const LIMITS: [&str; 3] = ["-rss_limit_mb=256", "-malloc_limit_mb=64", "-timeout=2"];
 
-/// How long, and what.
+/// Options of `cargo xtask fuzz`.
 #[derive(Args)]
 pub(crate) struct Options {
     /// Seconds for each target.
     #[arg(long, default_value_t = 60)]
     seconds: u32,
-    /// Only this target; all of them otherwise.
+    /// Run only this target [default: all].
     target: Option<String>,
 }
 
-/// What came of one target.
+/// The result of fuzzing one target.
 struct Outcome {
     target: String,
-    /// Inputs tried; unknown if the fuzzer died without a word.
+    /// The number of inputs tried; `None` if the fuzzer died without printing statistics.
     executions: Option<u64>,
     per_second: Option<u64>,
-    /// Edges of the program that some input of the corpus takes, and how many there are. Those of code that the target
-    /// links and never calls count too, so that only growth means something.
+    /// The edges that the corpus covers, and the total. The total includes linked code that is never called, so only
+    /// changes in coverage are meaningful.
     edges: Option<(u64, u64)>,
     crashed: bool,
 }
@@ -59,7 +58,7 @@ pub(crate) fn command(options: &Options) -> Result<bool> {
     Ok(crashes == 0)
 }
 
-/// Checks what the compiler can: a workspace of its own is in nobody's way, so that a change elsewhere breaks it unseen.
+/// Checks that the fuzz targets compile. They are a separate workspace, which other builds do not cover.
 pub(crate) fn compiles() -> Result<Count> {
     let manifest = run::root().join(FOLDER).join("Cargo.toml");
     let mut cargo = run::cargo(&["check", "--bins", "--manifest-path"]);
@@ -68,7 +67,7 @@ pub(crate) fn compiles() -> Result<Count> {
     Ok(Count::ONE)
 }
 
-/// The targets are the files of their folder.
+/// The names of the targets, taken from the files in their folder.
 fn targets(folder: &Path) -> Result<Vec<String>> {
     let entries = std::fs::read_dir(folder).with_context(|| format!("cannot list {}", folder.display()))?;
     let mut names = Vec::new();
@@ -95,8 +94,8 @@ fn installed() -> Result<()> {
     run::check(&mut run::cargo(&["install", "--locked", "cargo-fuzz", "--version", CARGO_FUZZ]))
 }
 
-/// Without a sanitizer the fuzzer needs no nightly compiler. There is no unsafe code for one to watch; the fuzzer's own
-/// limits watch memory.
+/// A `cargo fuzz` command without a sanitizer, which avoids the nightly compiler. There is no unsafe code, and
+/// libFuzzer's own limits detect excessive memory use.
 fn cargo_fuzz(verb: &str) -> Command {
     let mut cargo = run::cargo(&["fuzz", verb, "--sanitizer", "none", "--fuzz-dir", FOLDER]);
     cargo.arg("--target-dir").arg(output());
@@ -111,12 +110,12 @@ fn fuzz(target: String, seconds: u32) -> Result<Outcome> {
     let corpus = output().join("corpus").join(&target);
     let artifacts = output().join("artifacts");
     for folder in [&corpus, &artifacts] {
-        std::fs::create_dir_all(folder).with_context(|| format!("cannot make {}", folder.display()))?;
+        std::fs::create_dir_all(folder).with_context(|| format!("cannot create {}", folder.display()))?;
     }
     let folder = run::root().join(FOLDER);
     let seeds = folder.join("seeds").join(&target);
     let mut fuzzer = cargo_fuzz("run");
-    // What the fuzzer finds it adds to the first folder.
+    // libFuzzer adds new inputs to the first folder.
     fuzzer.arg(&target).args([&corpus, &seeds]).arg("--").args(LIMITS);
     fuzzer.arg(format!("-dict={}", folder.join("dictionaries").join(&target).with_extension("dict").display()));
     fuzzer.arg(format!("-artifact_prefix={}/{target}-", artifacts.display()));
@@ -125,13 +124,13 @@ fn fuzz(target: String, seconds: u32) -> Result<Outcome> {
     let (executions, per_second) =
         (figure(&finished.output, "number_of_executed_units"), figure(&finished.output, "average_exec_per_sec"));
     if finished.success && executions.is_none() {
-        bail!("the fuzzer of `{target}` ended without saying what it did");
+        bail!("the fuzzer of `{target}` exited without printing statistics");
     }
     let edges = if finished.success { coverage(&target, &corpus, &seeds)? } else { None };
     Ok(Outcome { target, executions, per_second, edges, crashed: !finished.success })
 }
 
-/// What the corpus reaches: read once more without looking further, the fuzzer says so.
+/// Measures the coverage of the corpus by replaying it without fuzzing.
 fn coverage(target: &str, corpus: &Path, seeds: &Path) -> Result<Option<(u64, u64)>> {
     let mut fuzzer = cargo_fuzz("run");
     fuzzer.arg(target).args([corpus, seeds]).args(["--", "-runs=0"]).args(LIMITS);
@@ -139,7 +138,7 @@ fn coverage(target: &str, corpus: &Path, seeds: &Path) -> Result<Option<(u64, u6
     Ok(edges(&String::from_utf8_lossy(&finished.stderr)))
 }
 
-/// `cov: 344` of the last line that has it, of `(1149 inline 8-bit counters)`.
+/// Parses the covered edges from the last `cov: 344`, and the total from `(1149 inline 8-bit counters)`.
 fn edges(output: &str) -> Option<(u64, u64)> {
     let number = |after: &str| {
         let rest = output.rsplit_once(after)?.1.trim_start();
@@ -148,7 +147,7 @@ fn edges(output: &str) -> Option<(u64, u64)> {
     Some((number(" cov:")?, number("modules   (")?))
 }
 
-/// `stat::NAME:     123`, the last one.
+/// The value in the last line of the form `stat::NAME: 123`.
 fn figure(output: &str, name: &str) -> Option<u64> {
     let mut values = output.lines().rev().filter_map(|line| line.strip_prefix("stat::")?.strip_prefix(name));
     values.find_map(|rest| rest.strip_prefix(':')?.trim().parse().ok())

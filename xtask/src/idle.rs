@@ -1,8 +1,10 @@
-//! `cargo xtask idle`: what an idle client costs. A fresh server each run, resident memory before anybody came and after
-//! thousands of WebSocket clients have joined `/` and answered their first heartbeat.
+//! `cargo xtask idle`: measures the server's memory per idle client.
 //!
-//! Invariants: release build, default configuration, memory as the kernel counts it (`VmRSS`, code pages and free lists
-//! of the allocator included); a client that is lost fails the run.
+//! Each run starts a new server and compares its resident memory before and after thousands of WebSocket clients have
+//! joined `/` and answered their first heartbeat.
+//!
+//! Invariants: release build and default configuration; memory is the kernel's `VmRSS`, which includes code pages and
+//! the allocator's free lists; a lost client fails the run.
 
 mod clients;
 
@@ -16,13 +18,13 @@ use std::process::{Child, Stdio};
 use std::time::Duration;
 
 const START_LIMIT: Duration = Duration::from_secs(15);
-/// Longer than the server's pause between two heartbeats.
+/// The time limit for the first heartbeat. It exceeds the server's ping interval.
 const HEARTBEAT_LIMIT: Duration = Duration::from_secs(60);
 
-/// How much to measure.
+/// Options of `cargo xtask idle`.
 #[derive(Args)]
 pub(crate) struct Options {
-    /// Clients; each takes a descriptor here and one in the server.
+    /// Number of clients; each needs a file descriptor here and one in the server.
     #[arg(long, default_value_t = 15_000)]
     connections: u32,
     /// Runs, each with a fresh server.
@@ -33,20 +35,20 @@ pub(crate) struct Options {
     binary: Option<PathBuf>,
 }
 
-/// One run, in KiB.
+/// The resident memory measured in one run, in KiB.
 struct Run {
     before: u64,
     after: u64,
     per_connection: f64,
 }
 
-/// Builds, measures, prints; true when every run could be measured.
+/// Builds the server, measures it and prints the results.
 pub(crate) fn command(options: &Options) -> Result<bool> {
     if options.connections == 0 || options.runs == 0 {
         bail!("nothing to measure");
     }
     let binary = match &options.binary {
-        Some(binary) => binary.canonicalize().with_context(|| format!("there is no {}", binary.display()))?,
+        Some(binary) => binary.canonicalize().with_context(|| format!("cannot find {}", binary.display()))?,
         None => {
             run::build_release()?;
             run::target().join("release/starling")
@@ -108,7 +110,7 @@ impl Server {
         let start = clock::now();
         while TcpStream::connect(address).is_err() {
             if let Some(status) = server.0.try_wait()? {
-                bail!("the server ended at once: {status}");
+                bail!("the server exited during startup: {status}");
             }
             if start.elapsed() > START_LIMIT {
                 bail!("the server does not listen after {} s", START_LIMIT.as_secs());
@@ -118,10 +120,11 @@ impl Server {
         Ok((server, address))
     }
 
-    /// KiB of memory that are resident.
+    /// The resident memory of the process, in KiB.
     fn resident(&self) -> Result<u64> {
-        let status = std::fs::read_to_string(format!("/proc/{}/status", self.0.id())).context("the server is gone")?;
-        resident(&status).context("the kernel does not say how much memory is resident")
+        let status =
+            std::fs::read_to_string(format!("/proc/{}/status", self.0.id())).context("the server has exited")?;
+        resident(&status).context("the process status has no VmRSS line")
     }
 }
 

@@ -6,13 +6,13 @@ use crate::{notices, run};
 use anyhow::{Context, Result, bail};
 use std::path::{Path, PathBuf};
 
-/// The target that carries its own libc when told to.
+/// The build target. With `+crt-static` it links its libc statically.
 const TARGET: &str = "x86_64-unknown-linux-gnu";
 
-/// Builds `target/image`; false never, an error says what went wrong.
+/// Builds `target/image`. Every failure is an error, so the result is never `Ok(false)`.
 pub(crate) fn command() -> Result<bool> {
     let binary = build()?;
-    // Below the root of the tree wherever cargo puts its output, because that is where an image build looks.
+    // The Dockerfile expects this path in the tree, regardless of `CARGO_TARGET_DIR`.
     lay_out(&binary, &run::root().join("target/image"))?;
     println!(
         "target/image is ready ({:.1} MiB): docker build -t starling:{} .",
@@ -22,7 +22,7 @@ pub(crate) fn command() -> Result<bool> {
     Ok(true)
 }
 
-/// Builds the static binary; where it is.
+/// Builds the static binary and returns its path.
 pub(crate) fn build() -> Result<PathBuf> {
     let mut build =
         run::cargo(&["build", "--release", "--locked", "-p", "node", "--bin", "starling", "--target", TARGET]);
@@ -30,12 +30,12 @@ pub(crate) fn build() -> Result<PathBuf> {
     let binary = run::target().join(TARGET).join("release/starling");
     let bytes = std::fs::read(&binary).with_context(|| format!("cannot read {}", binary.display()))?;
     if !is_static(&bytes) {
-        bail!("{} asks for a loader: it would not start in an empty image", binary.display());
+        bail!("{} needs a dynamic loader, so it would not start in an empty image", binary.display());
     }
     Ok(binary)
 }
 
-/// Makes the folder that the Dockerfile copies, with this binary.
+/// Creates the folder that the Dockerfile copies, with this binary.
 pub(crate) fn lay_out(binary: &Path, image: &Path) -> Result<()> {
     std::fs::create_dir_all(image.join("data"))?;
     // An empty folder is not copied by every builder.
@@ -69,7 +69,7 @@ pub(crate) fn is_static(elf: &[u8]) -> bool {
 mod tests {
     use super::*;
 
-    /// A file of one header block and one program header of this kind.
+    /// An ELF file with a file header and one program header of this type.
     fn elf(kind: u8) -> Vec<u8> {
         let mut file = vec![0; 0x40 + 0x38];
         file[..6].copy_from_slice(b"\x7fELF\x02\x01");

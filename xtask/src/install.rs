@@ -1,23 +1,24 @@
-//! Installing what a fresh Debian-like machine with only Rust and Node is missing.
+//! Installs the test prerequisites that a Debian-like machine with only Rust and Node.js lacks.
 //!
-//! Invariants: what is there already is used as it is; nothing is installed outside `target/` and the npm folder except
-//! with `apt-get` as root and with `cargo install`; a thing that cannot be had is an error that says what to install.
+//! Invariants: existing programs are used as they are; only `apt-get` (as root) and `cargo install` write outside
+//! `target/` and the npm folders; if a prerequisite cannot be installed, the error names it.
 
 use crate::run;
 use anyhow::{Context, Result, bail};
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
-/// The test runner's version on a machine that has none.
+/// The version of cargo-nextest that is installed if it is missing.
 const NEXTEST: &str = "0.9.143";
-/// What conda-forge calls `kubectl`, with kustomize inside, for machines without one.
+/// The conda-forge package with `kubectl`, which includes kustomize.
 const KUBECTL_PACKAGE: &str = "kubernetes-client>=1.30";
-/// The oldest Node whose own test runner does what the suites need.
+/// The oldest Node.js whose built-in test runner supports the suites.
 const NODE_MAJOR_MIN: u32 = 20;
 
-/// Everything that the steps of `cargo xtask test` need; what cannot be had is told together, so that it is installed once.
+/// Installs everything that `cargo xtask test` needs. All failures are reported together, so that they can be fixed at
+/// once.
 pub(crate) fn everything() -> Result<()> {
-    // The cheap ones first: building the test runner takes minutes.
+    // The quick ones come first, because building the test runner takes minutes.
     let outcomes = [
         make(),
         npm(),
@@ -36,12 +37,12 @@ pub(crate) fn everything() -> Result<()> {
     ];
     let missing: Vec<String> =
         outcomes.into_iter().filter_map(Result::err).map(|error| format!("\n- {error:#}")).collect();
-    if missing.is_empty() { Ok(()) } else { bail!("not everything is there:{}", missing.concat()) }
+    if missing.is_empty() { Ok(()) } else { bail!("some prerequisites are missing:{}", missing.concat()) }
 }
 
 /// `cargo nextest`; built from source when it is missing.
 pub(crate) fn nextest() -> Result<()> {
-    // Cargo itself is asked: it also finds what `cargo install` put beside it, wherever the search path leads.
+    // Run it through cargo, which also finds subcommands in its own `bin` folder when that is not on the search path.
     let version = run::cargo(&["nextest", "--version"]).stdout(Stdio::null()).stderr(Stdio::null()).status();
     if version.is_ok_and(|version| version.success()) {
         return Ok(());
@@ -62,7 +63,7 @@ pub(crate) fn eslint() -> Result<PathBuf> {
     Ok(folder)
 }
 
-/// The npm packages of a folder, exactly as its lock file says; again only when the lock file changed.
+/// Installs a folder's npm packages from its lock file, unless the lock file is unchanged since the last install.
 pub(crate) fn npm_of(folder: &Path) -> Result<()> {
     let version = run::output(run::command("node").arg("--version"))
         .context("Node.js is needed for the tests with the official client: install version 20 or newer")?;
@@ -75,7 +76,7 @@ pub(crate) fn npm_of(folder: &Path) -> Result<()> {
     })
 }
 
-/// `starling-client`, built; answers its folder.
+/// Builds `starling-client` and returns its folder.
 pub(crate) fn client() -> Result<PathBuf> {
     let folder = run::root().join("client");
     npm_of(&folder)?;
@@ -83,7 +84,7 @@ pub(crate) fn client() -> Result<PathBuf> {
     Ok(folder)
 }
 
-/// `openssl`, which makes the certificates of the suites about TLS and signs in a shell.
+/// `openssl`, which creates the certificates of the TLS suites and computes signatures in shell examples.
 pub(crate) fn openssl() -> Result<()> {
     if run::which(&["openssl"]).is_none() {
         apt(&["openssl"])?;
@@ -91,7 +92,7 @@ pub(crate) fn openssl() -> Result<()> {
     Ok(())
 }
 
-/// nginx and HAProxy, which the suite about balancers puts before nodes.
+/// nginx and HAProxy, which the load balancer suite runs in front of the nodes.
 pub(crate) fn balancers() -> Result<()> {
     let missing: Vec<&str> = ["nginx", "haproxy"].into_iter().filter(|name| daemon(name).is_none()).collect();
     if missing.is_empty() { Ok(()) } else { apt(&missing) }
@@ -107,7 +108,7 @@ pub(crate) fn valgrind() -> Result<()> {
     if run::which(&["valgrind"]).is_some() { Ok(()) } else { apt(&["valgrind"]) }
 }
 
-/// What builds the image that the local cluster runs, and what makes its name spaces.
+/// The tools that localset needs to build its image and its network namespaces.
 pub(crate) fn name_spaces() -> Result<()> {
     let packages = [("buildah", "buildah"), ("nft", "nftables"), ("ip", "iproute2")];
     let missing: Vec<&str> =
@@ -115,7 +116,7 @@ pub(crate) fn name_spaces() -> Result<()> {
     if missing.is_empty() { Ok(()) } else { apt(&missing) }
 }
 
-/// The Redis that the suite of the bridge starts for itself.
+/// `redis-server`, which the Redis bridge suite starts.
 pub(crate) fn redis() -> Result<()> {
     if run::which(&["redis-server"]).is_some() { Ok(()) } else { apt(&["redis-server"]) }
 }
@@ -128,7 +129,7 @@ pub(crate) fn nats() -> Result<PathBuf> {
     daemon("nats-server").context("no nats-server found: install one")
 }
 
-/// Prometheus, with `promtool` beside it, which judge the alerts and the dashboard.
+/// Prometheus and `promtool`, which check the alerts and the dashboard.
 pub(crate) fn prometheus() -> Result<PathBuf> {
     if run::which(&["prometheus"]).is_none() {
         apt(&["prometheus"])?;
@@ -136,7 +137,7 @@ pub(crate) fn prometheus() -> Result<PathBuf> {
     run::which(&["prometheus"]).context("no Prometheus found: install one with its promtool")
 }
 
-/// A shared library that a package of another language leans on, by its Debian name.
+/// Installs a shared library by its Debian package name.
 pub(crate) fn library(package: &str) -> Result<()> {
     let there = run::command("dpkg").args(["-s", package]).stdout(Stdio::null()).stderr(Stdio::null()).status();
     if there.is_ok_and(|there| there.success()) { Ok(()) } else { apt(&[package]) }
@@ -152,12 +153,12 @@ pub(crate) fn languages() -> Result<()> {
     if missing.is_empty() { Ok(()) } else { apt(&missing) }
 }
 
-/// A Python environment under `target/` with the packages of `xtask/e2e/requirements.txt`; answers its interpreter.
+/// Creates a Python virtual environment with the packages of `xtask/e2e/requirements.txt`, and returns its interpreter.
 pub(crate) fn python() -> Result<PathBuf> {
     environment("venv", &e2e().join("requirements.txt"))
 }
 
-/// A Python environment of this name under `target/` with these packages; answers its interpreter.
+/// Creates the virtual environment `target/NAME` from a requirements file, and returns its interpreter.
 pub(crate) fn environment(name: &str, wanted: &Path) -> Result<PathBuf> {
     let environment = run::target().join(name);
     let interpreter = environment.join("bin/python");
@@ -167,7 +168,7 @@ pub(crate) fn environment(name: &str, wanted: &Path) -> Result<PathBuf> {
         }
         let make = || run::check(run::command("python3").args(["-m", "venv", "--clear"]).arg(&environment));
         if make().is_err() {
-            // Debian's python3 comes without the module that makes environments.
+            // Debian packages the `venv` module separately from python3.
             apt(&["python3-venv"])?;
             make()?;
         }
@@ -176,7 +177,7 @@ pub(crate) fn environment(name: &str, wanted: &Path) -> Result<PathBuf> {
     Ok(interpreter)
 }
 
-/// A Chromium for the page's test: `CHROMIUM`, one on the search path, or Debian's.
+/// The Chromium for the browser tests: `CHROMIUM`, one on the search path, or Debian's.
 pub(crate) fn chromium() -> Result<PathBuf> {
     const NAMES: [&str; 4] = ["chromium", "chromium-browser", "google-chrome", "google-chrome-stable"];
     if let Some(given) = std::env::var_os("CHROMIUM") {
@@ -188,7 +189,7 @@ pub(crate) fn chromium() -> Result<PathBuf> {
     run::which(&NAMES).context("no Chromium found: install one or set CHROMIUM to its path")
 }
 
-/// A `kubectl` that renders with kustomize: the machine's, else the one of conda-forge.
+/// The path of `kubectl`: the one on the search path, or else one installed from conda-forge.
 pub(crate) fn kubectl() -> Result<PathBuf> {
     if let Some(found) = run::which(&["kubectl"]) {
         return Ok(found);
@@ -205,12 +206,12 @@ pub(crate) fn kubectl() -> Result<PathBuf> {
     Ok(binary)
 }
 
-/// A program on the search path, or where Debian keeps what is meant for root.
+/// Finds a program on the search path or in `/usr/sbin`.
 fn daemon(name: &str) -> Option<PathBuf> {
     run::which(&[name]).or_else(|| Some(Path::new("/usr/sbin").join(name)).filter(|file| file.is_file()))
 }
 
-/// The command that runs a script of the tests with real clients on release programs, which are built for it.
+/// Builds the release binaries and returns a command that runs this end-to-end script with them.
 pub(crate) fn release_script(name: &str) -> Result<Command> {
     npm()?;
     run::build_release()?;
@@ -220,12 +221,12 @@ pub(crate) fn release_script(name: &str) -> Result<Command> {
     Ok(script)
 }
 
-/// The folder of the tests with real clients.
+/// The folder of the end-to-end tests.
 pub(crate) fn e2e() -> PathBuf {
     run::root().join("xtask/e2e")
 }
 
-/// Does `work` unless the stamp already holds what the wanted file says.
+/// Runs `work` unless the `stamp` file equals the `wanted` file, then copies `wanted` to `stamp`.
 fn once(stamp: &Path, wanted: &Path, work: impl FnOnce() -> Result<()>) -> Result<()> {
     let wanted = std::fs::read(wanted).with_context(|| format!("cannot read {}", wanted.display()))?;
     if std::fs::read(stamp).is_ok_and(|done| done == wanted) {
@@ -235,12 +236,12 @@ fn once(stamp: &Path, wanted: &Path, work: impl FnOnce() -> Result<()>) -> Resul
     std::fs::write(stamp, wanted).with_context(|| format!("cannot write {}", stamp.display()))
 }
 
-/// Whether this process may do everything on this machine.
+/// Whether this process runs as root.
 pub(crate) fn is_root() -> bool {
     run::output(run::command("id").arg("-u")).is_ok_and(|id| id.trim() == "0")
 }
 
-/// Installs Debian packages when this is root, else says which to install.
+/// Installs Debian packages. Without root or `apt-get`, it fails with a message that lists them.
 fn apt(packages: &[&str]) -> Result<()> {
     let list = packages.join(" ");
     if !is_root() || run::which(&["apt-get"]).is_none() {

@@ -1,12 +1,11 @@
-//! `cargo xtask instructions`: what the hot functions cost in instructions, against the figures of the last time.
+//! `cargo xtask instructions`: counts the instructions of hot functions and compares them with a stored baseline.
 //!
-//! Valgrind counts, so that a busy machine changes nothing. Each case is a test called `counted`, run twice with different
-//! numbers of calls: the difference is what the calls cost, and what a process costs to start drops out. The programs are
-//! those that the tests are in anyway, hardly optimised: the figures say whether there is more to do than before, and
-//! nothing about speed: `cargo xtask micro` times the same calls.
+//! Valgrind does the counting, so machine load has no effect. Each case is a test that runs twice with different
+//! numbers of calls; the difference excludes the startup cost. The ordinary, barely optimised test binaries are used,
+//! so the counts detect added work but do not measure speed. `cargo xtask micro` times the same calls.
 //!
-//! Invariants: a figure that rose by more than a tenth fails; the figures belong to one toolchain and one processor family,
-//! and say which; only `--write` changes them.
+//! Invariants: a count that rose by more than 10 % fails; the baseline records the toolchain and architecture for which
+//! it is valid; only `--write` changes it.
 
 use crate::counts::Count;
 use crate::{install, run};
@@ -15,19 +14,19 @@ use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 
-/// Where the figures are kept, from the root of the tree.
+/// The baseline file, relative to the root of the tree.
 const FILE: &str = "xtask/instructions.toml";
-/// The part by which a figure may rise.
+/// The fraction by which a count may rise.
 const TOLERANCE: f64 = 0.10;
 
-/// Calls whose cost is counted.
+/// A hot function whose instructions are counted.
 struct Case {
     what: &'static str,
-    /// The package, and the kind of the test program that has the case.
+    /// The package that contains the test. `kind` is the kind of its test target.
     package: &'static str,
     kind: &'static str,
     test: &'static str,
-    /// Enough that one call more or less is a small part.
+    /// The number of calls, large enough that the variation of a single call is negligible.
     calls: u64,
 }
 
@@ -83,10 +82,10 @@ const CASES: [Case; 7] = [
     },
 ];
 
-/// What to do with the figures.
+/// Options of `cargo xtask instructions`.
 #[derive(clap::Args)]
 pub(crate) struct Options {
-    /// Keep what is counted as the figures to compare with.
+    /// Store the counts as the new baseline.
     #[arg(long)]
     write: bool,
     /// Only cases whose name contains this.
@@ -94,37 +93,40 @@ pub(crate) struct Options {
     only: String,
 }
 
-/// The figures of the last time.
+/// The stored instruction counts.
 #[derive(Debug, Default, PartialEq, Serialize, Deserialize)]
 struct Figures {
-    /// Of which compiler and processor family they are.
+    /// The compiler version and the architecture for which the counts are valid.
     toolchain: String,
-    /// Instructions of one call.
+    /// Instructions per call, by case.
     instructions: BTreeMap<String, u64>,
 }
 
-/// The step of `cargo xtask test`: every case, and none rose too far.
+/// The `instructions` step of `cargo xtask test`: checks every case against the baseline.
 pub(crate) fn hold() -> Result<Count> {
     let failed = if command(&Options { write: false, only: String::new() })? { 0 } else { 1 };
     Ok(Count::of(CASES.len() as u64 - failed, failed))
 }
 
-/// Counts and compares; true when nothing rose too far.
+/// Counts and compares. Returns true if no count rose by more than the tolerance.
 pub(crate) fn command(options: &Options) -> Result<bool> {
     install::valgrind()?;
     let cases: Vec<&Case> = CASES.iter().filter(|case| case.what.contains(&options.only)).collect();
     if cases.is_empty() {
-        bail!("no case is called so: {}", CASES.map(|case| case.what).join(", "));
+        bail!("no case matches; the cases are: {}", CASES.map(|case| case.what).join(", "));
     }
     let path = run::root().join(FILE);
     let mut known: Figures = match std::fs::read_to_string(&path) {
-        Ok(text) => toml::from_str(&text).with_context(|| format!("cannot understand {FILE}"))?,
+        Ok(text) => toml::from_str(&text).with_context(|| format!("cannot parse {FILE}"))?,
         Err(_) => Figures::default(),
     };
     let toolchain = toolchain()?;
     let comparable = known.toolchain == toolchain;
     if !comparable && !options.write {
-        println!("the figures are of {}, this is {toolchain}: they are shown and not judged", known.toolchain);
+        println!(
+            "the baseline is for {}, but this is {toolchain}: the counts are shown but not checked",
+            known.toolchain
+        );
     }
     let programs = build(&cases)?;
     let mut held = true;
@@ -148,7 +150,7 @@ pub(crate) fn command(options: &Options) -> Result<bool> {
         return Ok(true);
     }
     if !held {
-        println!("a tenth more than before: make it cheaper, or say why it is worth it and keep it with --write");
+        println!("a count rose by more than 10 %: reduce it, or justify it and update the baseline with --write");
     }
     Ok(held)
 }
@@ -163,16 +165,16 @@ pub(crate) fn time() -> Result<bool> {
     Ok(true)
 }
 
-/// What a figure says beside the one before, and whether that is good enough.
+/// Describes a count relative to its baseline, and returns whether it is within the tolerance.
 fn judge(before: Option<u64>, now: u64) -> (String, bool) {
-    let Some(before) = before else { return ("new, and not guarded: keep it with --write".to_owned(), true) };
+    let Some(before) = before else { return ("no baseline yet: store one with --write".to_owned(), true) };
     let change = now as f64 / before.max(1) as f64 - 1.0;
     let good = now as f64 <= before as f64 * (1.0 + TOLERANCE);
     (format!("{:+.1} % of {before}{}", change * 100.0, if good { "" } else { "  TOO MUCH" }), good)
 }
 
-/// The test programs by package and kind. For all cases they are built as the test runner builds them, so that this costs
-/// nothing after it; for some, only their packages are.
+/// Builds the test binaries and returns them by package and kind. For all cases it builds the whole workspace, which
+/// reuses the test runner's build; otherwise only the needed packages.
 fn build(cases: &[&Case]) -> Result<BTreeMap<(String, String), PathBuf>> {
     let mut cargo = run::cargo(&["test", "--locked", "--no-run", "--message-format", "json"]);
     if cases.len() == CASES.len() {
@@ -184,11 +186,11 @@ fn build(cases: &[&Case]) -> Result<BTreeMap<(String, String), PathBuf>> {
     }
     let messages = run::output(&mut cargo)?;
     let programs = messages.lines().filter_map(|line| program(&serde_json::from_str(line).ok()?));
-    // Packages have several programs of the kind `test`; the one that counts is called so.
+    // A package has several targets of kind `test`; the cases are in the one called `counted`.
     Ok(programs.filter(|((_, kind), path)| kind != "test" || path.to_string_lossy().contains("/counted-")).collect())
 }
 
-/// The test program that a message of cargo tells of.
+/// The test binary that a JSON message of cargo describes, with its package and kind.
 fn program(message: &serde_json::Value) -> Option<((String, String), PathBuf)> {
     let executable = message["executable"].as_str()?;
     let manifest = PathBuf::from(message["manifest_path"].as_str()?);
@@ -197,7 +199,7 @@ fn program(message: &serde_json::Value) -> Option<((String, String), PathBuf)> {
     Some(((package, kind), executable.into()))
 }
 
-/// Instructions of one call.
+/// The instructions per call of a case.
 fn count(case: &Case, program: &Path) -> Result<u64> {
     let (few, many) = (instructions(case, program, case.calls)?, instructions(case, program, 2 * case.calls)?);
     Ok(many.saturating_sub(few) / case.calls)
@@ -212,16 +214,16 @@ fn instructions(case: &Case, program: &Path, calls: u64) -> Result<u64> {
     if !output.status.success() || !printed.contains("1 passed") {
         bail!("`{}` did not run:\n{printed}{}", case.test, String::from_utf8_lossy(&output.stderr));
     }
-    total(&String::from_utf8_lossy(&output.stderr)).context("valgrind counted nothing")
+    total(&String::from_utf8_lossy(&output.stderr)).context("valgrind printed no instruction count")
 }
 
-/// `==123== I   refs:      1,234,567`.
+/// Parses valgrind's summary line, such as `==123== I refs: 1,234,567`.
 fn total(printed: &str) -> Option<u64> {
     let line = printed.lines().find(|line| line.contains("refs:"))?;
     line.rsplit(' ').next()?.replace(',', "").parse().ok()
 }
 
-/// The compiler and the processor family that figures belong to.
+/// The current compiler version and architecture.
 fn toolchain() -> Result<String> {
     let version = run::output(run::command("rustc").arg("--version"))?;
     let number = version.split_whitespace().nth(1).context("rustc has no version")?;

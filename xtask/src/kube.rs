@@ -1,7 +1,7 @@
-//! The manifests: rendered by kustomize, validated against three Kubernetes versions, checked for agreement with each other and
-//! with the binary, and run; and the alerts, judged by Prometheus' own tool.
+//! The `k8s` step: renders the manifests with kustomize, validates them against three Kubernetes versions, checks them
+//! against each other and the binary, and runs them. It also checks the alerts with `promtool`.
 //!
-//! Invariant: what is judged is what `kubectl kustomize` renders, never a file on its own.
+//! Invariant: the checks apply to the output of `kubectl kustomize`, never to a single source file.
 
 mod alerts;
 mod lint;
@@ -13,9 +13,9 @@ use anyhow::{Context, Result, bail};
 use serde_json::Value;
 use std::path::{Path, PathBuf};
 
-/// The oldest version we support, one in the middle, the newest whose schemas are to be had.
+/// The oldest supported Kubernetes version, an intermediate one, and the newest with published schemas.
 const VERSIONS: [&str; 3] = ["1.30", "1.33", "1.37"];
-/// What people apply: folders of the tree, the last with every component, and what the page tells them to write.
+/// The kustomizations that are checked: those in the tree, and the example from the Kubernetes guide.
 const APPLIED: [&str; 6] = [
     "starling/k8s/base",
     "starling/k8s/overlays/local",
@@ -26,7 +26,8 @@ const APPLIED: [&str; 6] = [
 ];
 const PAGE: &str = "docs/how-to/kubernetes.md";
 
-/// Renders, validates, lints and runs what people apply; counts each validation, each rule, each start, each alert and the trial.
+/// Renders, validates, lints and runs the manifests. Each validation, rule, pod start, alert case and the trial counts
+/// as a test.
 pub(crate) fn run() -> Result<Count> {
     let folder = run::target().join("k8s");
     example(&folder)?;
@@ -53,11 +54,11 @@ pub(crate) fn run() -> Result<Count> {
         judge(name, objects);
         pod::starts(objects, &folder.join("pod")).with_context(|| format!("a pod of {name} would not start"))?;
     }
-    // All at once beside the base: what they lead to must be there.
+    // The samples refer to the base's objects, so they are checked together with the base.
     let beside = samples.iter().map(|file| objects(file)).chain(rendered.into_iter().take(1).map(Ok));
     judge("samples", &beside.collect::<Result<Vec<_>>>()?.concat());
     if findings > 0 {
-        bail!("{findings} findings in what the manifests render");
+        bail!("{findings} findings in the rendered manifests");
     }
     let alerts = alerts::check(&folder, &metrics)?;
     let checks = APPLIED.len() * (VERSIONS.len() + lint::RULE_COUNT + 1) + samples.len() * VERSIONS.len();
@@ -67,7 +68,8 @@ pub(crate) fn run() -> Result<Count> {
     Ok(count)
 }
 
-/// Makes what the page describes: a checkout of this repository, and beside it a folder with the reader's own files.
+/// Recreates the layout from the Kubernetes guide: a checkout of this repository next to a folder with the user's
+/// files.
 fn example(folder: &Path) -> Result<()> {
     let (checkout, own) = (folder.join("starling"), folder.join("example"));
     std::fs::create_dir_all(&own)?;
@@ -93,19 +95,19 @@ fn kustomize(from: &Path, to: &Path) -> Result<()> {
     Ok(std::fs::write(to, yaml)?)
 }
 
-/// What `kubectl apply -k` would send for a folder, which is also written to `file`.
+/// Renders a folder into `file` and returns the objects.
 pub(crate) fn rendered(from: &Path, file: &Path) -> Result<Vec<Value>> {
     kustomize(from, file)?;
     objects(file)
 }
 
-/// The ways in that are shown, one file for each product.
+/// The sample ingress manifests, one file per product.
 fn samples() -> Result<Vec<PathBuf>> {
     let files = std::fs::read_dir(run::root().join("k8s/samples"))?;
     files.map(|file| Ok(file?.path())).collect()
 }
 
-/// The documents of a YAML file, read by the library that the schemas' validator uses.
+/// The documents of a YAML file, parsed by the same Python library that the schema validator uses.
 fn objects(file: &Path) -> Result<Vec<Value>> {
     let to_json = "import json, sys, yaml; json.dump(list(yaml.safe_load_all(open(sys.argv[1]))), sys.stdout)";
     let json = run::output(run::command(install::python()?).args(["-c", to_json]).arg(file))?;

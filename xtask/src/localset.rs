@@ -1,6 +1,7 @@
-//! `cargo xtask localset`: the rendered manifests, run on this machine (crate `localset`); this file renders, builds and starts it.
+//! `cargo xtask localset`: renders the manifests, builds the image, and runs both on this machine with the `localset`
+//! crate.
 //!
-//! Invariant: what runs is what `kubectl kustomize` renders and what the Dockerfile builds, nothing else.
+//! Invariant: only the output of `kubectl kustomize` and the image built from the Dockerfile are run.
 
 mod images;
 
@@ -13,12 +14,12 @@ use serde_json::Value;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-/// What test runners take for "skipped"; handed on, so that nobody takes it for a pass or a failure.
+/// The exit code for "skipped". It is passed on, so that a skipped run counts neither as a pass nor as a failure.
 const EXIT_SKIPPED: i32 = 77;
-/// What the trials render, beside the overlays that people apply.
+/// The folder of the overlays that only the trials use.
 const TRIALS: &str = "k8s/localset/overlays";
 
-/// What to run.
+/// Options of `cargo xtask localset`.
 #[derive(Args)]
 pub(crate) struct Options {
     /// The folder to render, as `kubectl apply -k` takes it.
@@ -27,22 +28,23 @@ pub(crate) struct Options {
     /// The server in the image [default: what `cargo xtask image` builds for `trial`, else a debug build].
     #[arg(long, value_name = "FILE")]
     binary: Option<PathBuf>,
-    /// Debug builds for `trial` too: they prove nothing about pauses.
+    /// Use debug builds for `trial` too. Their pauses are not representative.
     #[arg(long)]
     debug: bool,
-    /// `up`, `scale`, `rollout`, `drain`, `kill`, `exec`, `partition`, `heal`, `status`, `down` or `trial`, and what they take: see
-    /// `up --help`.
+    /// `up`, `scale`, `rollout`, `drain`, `kill`, `exec`, `partition`, `heal`, `status`, `down` or `trial`, and its
+    /// options: see `up --help`.
     #[arg(trailing_var_arg = true, allow_hyphen_values = true, required = true)]
     localset: Vec<String>,
 }
 
-/// Renders and builds where that is needed, then hands over.
+/// Renders and builds what the command needs, then runs `localset`.
 pub(crate) fn command(options: &Options) -> Result<bool> {
     let Some(mut localset) = prepare(options)? else { std::process::exit(EXIT_SKIPPED) };
     Ok(localset.args(&options.localset).status().context("cannot start localset")?.success())
 }
 
-/// The shortest trial, for `cargo xtask test`: nothing passed where the machine cannot run it, which is said.
+/// Runs the short trial for `cargo xtask test`. On a machine that cannot run pods, it prints the reason and counts no
+/// test.
 pub(crate) fn short() -> Result<Count> {
     let localset = ["trial", "short"].map(str::to_owned).to_vec();
     let options = Options { kustomize: PathBuf::new(), binary: None, debug: true, localset };
@@ -53,7 +55,8 @@ pub(crate) fn short() -> Result<Count> {
     Ok(Count::of(u64::from(passed), u64::from(!passed)))
 }
 
-/// The program, with everything in its folder that the command needs; `None` where no pods can be run, which it says.
+/// Prepares the files that the command needs and returns the `localset` command; `None` if this machine cannot run
+/// pods.
 fn prepare(options: &Options) -> Result<Option<Command>> {
     let verb = options.localset[0].as_str();
     let release = verb == "trial" && !options.debug;
@@ -75,7 +78,7 @@ fn prepare(options: &Options) -> Result<Option<Command>> {
     localset.arg("--dir").arg(&dir);
     if ["up", "rollout"].contains(&verb) {
         let file = dir.join("objects.json");
-        // A rollout keeps the manifests and takes the newest build.
+        // A rollout keeps the rendered manifests and only rebuilds the image.
         if verb == "up" || !file.exists() {
             render(&run::root().join(&options.kustomize), &file)?;
         }
@@ -91,13 +94,13 @@ fn prepare(options: &Options) -> Result<Option<Command>> {
             let file = dir.join("overlays").join(overlay.file_name()).with_extension("json");
             name = image(&render(&overlay.path(), &file)?)?;
         }
-        // The second is what a rolling update changes to: the same under another name.
+        // The second tag names the same image and is the target of the rolling update.
         Images::open(&dir)?.build(&server(options, release)?, &[&name, &format!("{name}-next")])?;
     }
     Ok(Some(localset))
 }
 
-/// Writes what a folder renders to, and answers it.
+/// Renders a folder, writes the objects to `file` as JSON, and returns them.
 fn render(folder: &Path, file: &Path) -> Result<Vec<Value>> {
     file.parent().map_or(Ok(()), std::fs::create_dir_all)?;
     let objects = kube::rendered(folder, &file.with_extension("yaml"))?;
@@ -105,17 +108,17 @@ fn render(folder: &Path, file: &Path) -> Result<Vec<Value>> {
     Ok(objects)
 }
 
-/// The image of the pods.
+/// The image name of the pods.
 fn image(objects: &[Value]) -> Result<String> {
     let mut images =
         objects.iter().filter_map(|object| object.pointer("/spec/template/spec/containers/0/image")?.as_str());
     images.next().map(str::to_owned).context("no container names an image")
 }
 
-/// The program of the pods.
+/// The server binary for the image, built if necessary.
 fn server(options: &Options, release: bool) -> Result<PathBuf> {
     if let Some(given) = &options.binary {
-        return given.canonicalize().with_context(|| format!("there is no {}", given.display()));
+        return given.canonicalize().with_context(|| format!("cannot find {}", given.display()));
     }
     if release {
         return crate::image::build();

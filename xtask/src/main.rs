@@ -1,7 +1,7 @@
-//! The one place for every command that a developer or CI runs on this repository: `cargo xtask COMMAND`.
+//! `cargo xtask COMMAND`: every command that a developer or CI runs on this repository.
 //!
-//! Invariants: a command that fails exits non-zero and says in its last lines what failed and what to do; nothing here is
-//! needed to build or run the product.
+//! Invariants: a failing command exits non-zero, and its last lines state what failed and what to do; the product
+//! builds and runs without this crate.
 
 mod any_node;
 mod autobahn;
@@ -53,55 +53,58 @@ enum Command {
         #[arg(long)]
         list: bool,
     },
-    /// Check the house rules that a program can check.
+    /// Check the repository conventions.
     Tidy,
     /// Build the static binary and lay out what the Dockerfile copies.
     Image,
-    /// Measure Starling beside others in one run; writes docs/benchmarks.md.
+    /// Benchmark Starling against other servers; writes docs/benchmarks.md.
     Bench(bench::Options),
-    /// Count the instructions of the hot functions and compare them with the last time; fails on a tenth more.
+    /// Count the instructions of the hot functions; fails if a count is 10 % above its baseline.
     Instructions(instructions::Options),
-    /// Time the same functions in a release build.
+    /// Time the hot functions in a release build.
     Micro,
-    /// Three real processes, members and publishers on all of them: order, loss, repeats, a late join, an idle node.
+    /// Load three nodes and check order, loss, duplicates, a late join and an idle node.
     ClusterSoak(soak::Options),
-    /// One room floods three real processes, also over a slow line: nothing is lost, and quiet rooms are served in time.
+    /// Flood one room on three nodes, also over a slow link; checks that nothing is lost and quiet rooms stay
+    /// responsive.
     HotRoom,
-    /// No sticky sessions: clients of every kind behind balancers that send their requests anywhere; nothing may be lost.
+    /// Run clients of every transport behind load balancers without sticky sessions; checks that nothing is lost.
     AnyNode(any_node::Options),
-    /// 2,000 stock clients from ten addresses connect through nginx, talk and survive a drain, with no limit configured.
+    /// Check that the default limits admit 2,000 clients from ten addresses behind nginx, including a drain.
     DefaultLimits(default_limits::Options),
-    /// Publishes over the HTTP API at rising rates, and a backend that stalls for half a minute: what is in time, what waits.
+    /// Measure publishes over the HTTP API at rising rates, and the effect of a backend that stalls for 30 seconds.
     Backend(backend::Options),
-    /// Real nodes that are killed, stopped, cut off and scaled in a burst of publishes, judged by what clients saw.
+    /// Kill, suspend, partition and scale real nodes under load, and check what clients saw.
     Chaos(chaos::Options),
-    /// The rendered manifests run on this machine, in name spaces instead of a cluster: up, scale, rollout, kill, partition.
+    /// Run the rendered manifests on this machine in Linux namespaces: up, scale, rollout, kill, partition.
     Localset(localset::Options),
-    /// Search everything that can happen to one slot, and find every mistake that is planted in its rules.
+    /// Model-check the replication protocol of one slot, and check that every injected bug is found.
     Model(model::Options),
-    /// Parts of the cluster in virtual time: larger and unluckier than real processes can be.
+    /// Simulate parts of the cluster in virtual time, with more nodes and faults than real processes allow.
     Sim(sim::Options),
-    /// Plant the mistakes of node/bugs in a copy of the tree, one at a time; the test that each names must find it.
+    /// Inject the bugs of node/bugs into a copy of the tree, one at a time; the test that each names must fail.
     Plant(plant::Options),
-    /// Kill -9 in a burst of publishes, restart, compare: what was acked and is missing, what is said about it.
+    /// Kill a node during a burst of publishes and restart it; checks for lost acked messages and for gap reports.
     KillStore(store::Kill),
-    /// Bit flips, cuts, missing files, full and broken disks: the process lives, no wrong byte, it recovers by itself.
+    /// Test bit flips, truncated and missing files, and full or failing disks; the node must recover and serve no wrong
+    /// data.
     DamageStore(store::Damage),
     /// Write 10 GB into a store in unpaced bursts: no hang, files within max_bytes; reports usable share, open time and memory.
     StoreBurst(store::Burst),
-    /// Measure what an idle client costs the server in memory.
+    /// Measure the server's memory per idle client.
     Idle(idle::Options),
     /// The WebSocket cases of the Autobahn suite against the client port; the last line counts them.
     Autobahn(autobahn::Options),
-    /// 200 clients join a room during 5,000 publishes a second: each sees history and then live, without gap or repeat.
+    /// Join 200 clients during 5,000 publishes a second; each must get history and live messages without a gap or
+    /// duplicate.
     Joins(trials::Options),
-    /// 1,000 members of a room stop reading: what it costs the server and the others.
+    /// Measure the effect of 1,000 members that stop reading on the server and on the other members.
     Stalled(trials::Options),
-    /// 10,000 clients are cut off and may come back to their sessions: what waiting for them costs the server.
+    /// Measure the cost of keeping the sessions of 10,000 disconnected clients for recovery.
     Waiting(trials::Options),
-    /// Ten times what one node takes, for 20 seconds: what it refuses, what memory it needs, when it is itself again.
+    /// Offer ten times a node's capacity for 20 seconds; measures refusals, memory and recovery time.
     Overload(trials::Options),
-    /// Fuzz every decoder that reads bytes of others, one target after another; fails on a crash.
+    /// Fuzz every decoder of untrusted input, one target after another; fails on a crash.
     Fuzz(fuzz::Options),
 }
 

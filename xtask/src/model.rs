@@ -1,12 +1,13 @@
-//! `cargo xtask model`: the rules of one slot, searched exhaustively, and the same rules with one mistake at a time.
+//! `cargo xtask model`: model-checks the replication protocol of one slot, as it is and with one injected bug at a
+//! time.
 //!
-//! Invariant: a release build, because a debug build would see a tenth of the states in the time.
+//! Invariant: it uses a release build, because a debug build would explore only a tenth of the states in the same time.
 
 use crate::run;
 use anyhow::Result;
 use clap::Args;
 
-/// How far to search.
+/// The limits of the search.
 #[derive(Args)]
 pub(crate) struct Options {
     /// Seconds that each search may take.
@@ -17,7 +18,7 @@ pub(crate) struct Options {
     millions: u32,
 }
 
-/// Builds the model and runs it; true when every promise held and every mistake was found.
+/// Builds and runs the model. Returns true if every invariant held and every injected bug was found.
 pub(crate) fn command(options: &Options) -> Result<bool> {
     run::check(&mut run::cargo(&["build", "--release", "--locked", "-p", "model"]))?;
     let mut model = run::command(run::target().join("release/model"));

@@ -1,7 +1,8 @@
-//! The notices that go with the binary: most licences of what it is made of ask that their text travels with it.
+//! Generates the third-party notices for the binary. Most licences of its dependencies require their text to be
+//! included.
 //!
-//! Invariants: every crate that is linked in is named, with where its source is to be had, which the MPL asks for; texts are read from
-//! the crates themselves, and one that several have is given once. Which licences are allowed is for `deny.toml` to say.
+//! Invariants: every linked crate is listed with the location of its source, as the MPL requires; licence texts are
+//! read from the crates, and identical texts appear once. `deny.toml` defines which licences are allowed.
 
 use crate::run;
 use anyhow::{Context, Result};
@@ -16,7 +17,7 @@ Starling is given away under the MIT licence or the Apache licence 2.0, as you l
 The standard library of Rust: MIT OR Apache-2.0, https://github.com/rust-lang/rust
 In a static build, the C library of the machine that built it; usually glibc: LGPL-2.1-or-later, https://www.gnu.org/software/libc
 ";
-/// What is ours or embedded in our crates, and the file with its licence.
+/// Our own code and the code embedded in our crates, each with its licence file.
 const OWN: [(&str, &str); 3] =
     [("Starling", "LICENSE-MIT"), ("Starling", "LICENSE-APACHE"), ("socket.io-client", "node/assets/client/README.md")];
 
@@ -45,7 +46,7 @@ pub(crate) fn of_server(target: &str) -> Result<String> {
     for Package { name, version, license, manifest_path, .. } in linked(target)? {
         let license = license.with_context(|| format!("{name} names no licence"))?;
         notices += &format!("{name} {version}: {license}, https://crates.io/crates/{name}/{version}\n");
-        // One folder deeper is what a crate brings along in another language.
+        // Subfolders hold the licences of code that a crate bundles, such as C sources.
         for file in licence_files(manifest_path.parent().unwrap_or(&manifest_path), 1)? {
             texts.entry(read(&file)?).or_default().insert(name.clone());
         }
@@ -56,14 +57,15 @@ pub(crate) fn of_server(target: &str) -> Result<String> {
     Ok(notices)
 }
 
-/// The crates of others that end up in the binary: none that only builds or tests it.
+/// The third-party crates that are linked into the binary. Build and test dependencies are excluded.
 fn linked(target: &str) -> Result<Vec<Package>> {
     let tree = ["tree", "--locked", "-p", "node", "--edges", "normal,no-proc-macro", "--prefix", "none", "--target"];
     let tree = run::output(run::cargo(&tree).arg(target))?;
     let linked: BTreeSet<&str> = tree.lines().map(|line| line.trim_end_matches(" (*)")).collect();
     let metadata =
         run::output(&mut run::cargo(&["metadata", "--locked", "--format-version=1", "--filter-platform", target]))?;
-    let Metadata { mut packages } = serde_json::from_str(&metadata).context("what `cargo metadata` says")?;
+    let Metadata { mut packages } =
+        serde_json::from_str(&metadata).context("cannot parse the output of `cargo metadata`")?;
     packages.retain(|it| it.source.is_some() && linked.contains(format!("{} v{}", it.name, it.version).as_str()));
     Ok(packages)
 }

@@ -1,12 +1,12 @@
-//! Mistakes planted in a copy of the tree, one at a time: tests that find none of them show nothing.
+//! Injects bugs into a copy of the tree, one at a time, to check that the tests can detect them.
 //!
-//! A mistake is a patch in a folder of its kind. What stands before the first file is for people, and one line of it,
-//! `run: NAME`, says what has to find it; without that line everything has to.
+//! A bug is a patch file. The text before its first diff is a description, in which a line `run: NAME` names the test
+//! or simulation that must fail. Without that line, all runs are used.
 //!
-//! `cargo xtask plant` plants those of `node/bugs`, which tests of `node` and of the official client have to find.
+//! `cargo xtask plant` injects the bugs in `node/bugs`, which the tests of `node` and the end-to-end tests must detect.
 //!
-//! Invariants: the tree itself is never touched; a patch that does not apply any more, or does not build, is an error and not a
-//! mistake that was found; whatever has to find a mistake finds none where there is none.
+//! Invariants: the tree itself is never modified; a patch that does not apply or does not build is an error, not a
+//! detection; each detecting test must pass without the bug.
 
 use crate::{counts, install, run};
 use anyhow::{Context, Result, bail};
@@ -16,55 +16,55 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-/// Which mistakes.
+/// Options of `cargo xtask plant`.
 #[derive(Args)]
 pub(crate) struct Options {
-    /// Only mistakes whose name contains this.
+    /// Only bugs whose name contains this.
     #[arg(long, default_value = "")]
     only: String,
 }
 
-/// Plants the mistakes of `node/bugs`; true when the test that each names fails with it, and passes without.
+/// Injects the bugs of `node/bugs`. Returns true if each bug's test fails with the bug and passes without it.
 pub(crate) fn command(options: &Options) -> Result<bool> {
     install::npm()?;
     hunt("node/bugs", &options.only, fails)
 }
 
-/// The copy.
+/// A copy of the tree with its own target directory.
 pub(crate) struct Copy(PathBuf);
 
-/// See the module.
+/// A patch that injects a bug, and the test or simulation that must detect it.
 struct Mistake {
     name: String,
     patch: PathBuf,
     run: String,
 }
 
-/// Plants each mistake of `folder` whose name contains `only`. `find` runs in the copy what a mistake names, and answers what it
-/// says against the copy. True when it finds every one, and nothing where there is none.
+/// Injects each bug of `folder` whose name contains `only`. `find` runs the bug's test in the copy and returns a
+/// description of the failure, if any. Returns true if every bug is detected and every test passes without a bug.
 ///
 /// # Errors
-/// A patch does not fit or does not build.
+/// A patch does not apply or does not build.
 pub(crate) fn hunt(folder: &str, only: &str, find: impl Fn(&Copy, &str) -> Result<Option<String>>) -> Result<bool> {
     let copy = Copy(run::target().join("planted"));
     fs::create_dir_all(&copy.0)?;
     let alone = fs::File::create(copy.0.join("lock"))?;
-    alone.try_lock().context("mistakes are being planted in this copy already")?;
+    alone.try_lock().context("another process is already using the copy of the tree")?;
     copy.fill()?;
     let mistakes = read(folder, only)?;
     let mut broken = BTreeSet::new();
     for run in mistakes.iter().map(|mistake| mistake.run.as_str()).collect::<BTreeSet<_>>() {
         match find(&copy, run)? {
-            None => println!("--- {}: nothing found without a mistake", named(run)),
+            None => println!("--- {}: passes without an injected bug", named(run)),
             Some(what) => {
-                println!("--- {}: BROKEN without any mistake, so it shows nothing: {what}", named(run));
+                println!("--- {}: BROKEN: it fails without an injected bug: {what}", named(run));
                 broken.insert(run);
             }
         }
     }
     let mut found = 0;
     for Mistake { name, patch, run } in mistakes.iter().filter(|mistake| !broken.contains(mistake.run.as_str())) {
-        copy.patch(patch, &[]).with_context(|| format!("{name}.patch does not fit the source any more"))?;
+        copy.patch(patch, &[]).with_context(|| format!("{name}.patch no longer applies"))?;
         let what = find(&copy, run);
         copy.patch(patch, &["--reverse"])?;
         match what.with_context(|| format!("with {name}.patch"))? {
@@ -75,7 +75,7 @@ pub(crate) fn hunt(folder: &str, only: &str, find: impl Fn(&Copy, &str) -> Resul
             None => println!("--- {name}: MISSED by {}", named(run)),
         }
     }
-    println!("{found} of {} planted mistakes found", mistakes.len());
+    println!("{found} of {} injected bugs found", mistakes.len());
     Ok(found == mistakes.len() && found > 0)
 }
 
@@ -83,7 +83,7 @@ fn named(run: &str) -> &str {
     if run.is_empty() { "all runs" } else { run }
 }
 
-/// The mistakes, by name.
+/// Reads the bugs of a folder, sorted by name.
 fn read(folder: &str, only: &str) -> Result<Vec<Mistake>> {
     let mut mistakes = Vec::new();
     for entry in fs::read_dir(run::root().join(folder))? {
@@ -108,22 +108,22 @@ impl Copy {
         self.0.join("target")
     }
 
-    /// `cargo` in the copy, built apart from the tree.
+    /// A `cargo` command that runs in the copy and uses its target directory.
     pub(crate) fn cargo(&self, arguments: &[&str]) -> Command {
         let mut cargo = run::cargo(arguments);
         cargo.current_dir(self.tree()).env("CARGO_TARGET_DIR", self.target()).env("RUST_BACKTRACE", "0");
         cargo
     }
 
-    /// Everything that is under version control or new, as it is on disk.
+    /// Copies all tracked and unignored files from the working tree.
     fn fill(&self) -> Result<()> {
         let tree = self.tree();
         let listed = run::output(run::command("git").args(["ls-files", "--cached", "--others", "--exclude-standard"]))?;
         for name in listed.lines() {
             let (from, to) = (run::root().join(name), tree.join(name));
-            // Deleted, and not committed yet.
+            // The file was deleted, but the deletion is not committed yet.
             let Ok(content) = fs::read(&from) else { continue };
-            // What is as it was keeps its time, and cargo what it built of it.
+            // An unchanged file keeps its modification time, so that cargo does not rebuild it.
             if fs::read(&to).is_ok_and(|old| old == content) {
                 continue;
             }
@@ -146,7 +146,8 @@ impl Copy {
     }
 }
 
-/// Runs a test of `node` by its path, or of the official client by `SUITE.test.mjs WORDS OF ITS NAME`; how it fails, if it does.
+/// Runs a test of `node`, given by its path, or an end-to-end test, given as `SUITE.test.mjs NAME PATTERN`. Returns a
+/// description if it fails.
 fn fails(copy: &Copy, test: &str) -> Result<Option<String>> {
     let Some((suite, name)) = test.split_once(".test.mjs ") else { return unit_fails(copy, "node", test) };
     run::check(&mut copy.cargo(&["build", "--quiet", "--locked", "-p", "node", "--bins", "--examples"]))?;
@@ -156,7 +157,7 @@ fn fails(copy: &Copy, test: &str) -> Result<Option<String>> {
     judge(node, test, counts::node)
 }
 
-/// Runs a test of a crate by its path; how it fails, if it does.
+/// Runs a crate's unit test by its path. Returns a description if it fails.
 pub(crate) fn unit_fails(copy: &Copy, package: &str, test: &str) -> Result<Option<String>> {
     let unit = ["test", "--quiet", "--locked", "-p", package, "--lib", test, "--", "--exact"];
     run::check(&mut copy.cargo(&[&unit[..6], &["--no-run"]].concat()))?;

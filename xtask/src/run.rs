@@ -1,15 +1,15 @@
-//! Running other programs: where the tree is, how a child's output is shown and kept, how a failure reads.
+//! Helpers for running other programs: paths of the tree, capturing output, and error messages.
 //!
-//! Invariants: every child starts in the root of the tree unless its caller says otherwise; output is shown as it comes
-//! and kept whole, so that a count can be read from it afterwards.
+//! Invariants: a child starts in the root of the tree unless the caller sets another directory; captured output is also
+//! shown as it arrives.
 
 use anyhow::{Context, Result, bail};
 use std::io::{BufRead, BufReader};
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
-/// The root of the repository, as cargo says when it runs us: a target folder shared by two clones may hold a program that
-/// was built in the other one.
+/// The root of the repository. The run-time value from cargo takes precedence, because two clones that share a target
+/// directory may run a binary that was built in the other clone.
 pub(crate) fn root() -> PathBuf {
     let here = std::env::var_os("CARGO_MANIFEST_DIR").map_or_else(|| env!("CARGO_MANIFEST_DIR").into(), PathBuf::from);
     here.parent().map_or_else(|| here.clone(), Path::to_path_buf)
@@ -31,8 +31,7 @@ pub(crate) fn command(program: impl AsRef<std::ffi::OsStr>) -> Command {
 pub(crate) fn cargo(arguments: &[&str]) -> Command {
     let mut cargo = command(std::env::var_os("CARGO").unwrap_or_else(|| "cargo".into()));
     cargo.args(arguments).env("CARGO_TERM_PROGRESS_WHEN", "never");
-    // What cargo tells this program about its own package would look like a change to build scripts that ask for it, and
-    // rebuild half the tree.
+    // Build scripts that read these variables would see a change, and cargo would rebuild half the tree.
     for (name, _) in std::env::vars_os() {
         if ["CARGO_PKG_", "CARGO_MANIFEST_"].iter().any(|prefix| name.to_string_lossy().starts_with(prefix)) {
             cargo.env_remove(name);
@@ -41,7 +40,7 @@ pub(crate) fn cargo(arguments: &[&str]) -> Command {
     cargo
 }
 
-/// Runs a child to its end with its output shown as it comes; an error names the command when it fails.
+/// Runs a child to completion with inherited output. If it fails, the error names the command.
 pub(crate) fn check(command: &mut Command) -> Result<()> {
     let status = command.status().with_context(|| format!("cannot start {}", shown(command)))?;
     if !status.success() {
@@ -50,18 +49,18 @@ pub(crate) fn check(command: &mut Command) -> Result<()> {
     Ok(())
 }
 
-/// What a finished child printed, both streams in the order they were written, and whether it exited with 0.
+/// A finished child's interleaved standard output and error, and whether it exited with 0.
 pub(crate) struct Finished {
     pub(crate) success: bool,
     pub(crate) output: String,
 }
 
-/// Runs a child to its end, shows its output as it comes and keeps it.
+/// Runs a child to completion, and both prints and captures its output.
 pub(crate) fn tee(command: &mut Command) -> Result<Finished> {
-    let (reader, writer) = std::io::pipe().context("cannot make a pipe")?;
+    let (reader, writer) = std::io::pipe().context("cannot create a pipe")?;
     command.stdout(writer.try_clone().context("cannot copy a pipe")?).stderr(writer);
     let mut child = command.spawn().with_context(|| format!("cannot start {}", shown(command)))?;
-    // The command value holds the write ends; while it does, the reader below would never see the end.
+    // `command` holds the pipe's write ends. Drop them, or the reader would never see end-of-file.
     command.stdout(Stdio::null()).stderr(Stdio::null());
     let mut output = String::new();
     let mut reader = BufReader::new(reader);
@@ -86,8 +85,8 @@ pub(crate) fn output(command: &mut Command) -> Result<String> {
     String::from_utf8(output.stdout).with_context(|| format!("{} printed bytes that are not UTF-8", shown(command)))
 }
 
-/// Builds `starling` and `loadtest` to be measured. Always both: one alone asks for other features of what they share, and is minutes
-/// of compiling again.
+/// Builds `starling` and `loadtest` in release mode. Both are always built: building one alone changes the features of
+/// shared dependencies and causes minutes of recompilation.
 pub(crate) fn build_release() -> Result<()> {
     check(&mut cargo(&["build", "--release", "--locked", "-p", "node", "-p", "loadtest", "--bins"]))
 }
@@ -99,7 +98,7 @@ pub(crate) fn commit() -> Result<String> {
     Ok(format!("{}{}", hash.trim(), if changes.is_empty() { "" } else { " with changes" }))
 }
 
-/// The machine that measures: processor, cores, memory, kernel.
+/// Describes this machine: processor, cores, memory and kernel.
 pub(crate) fn machine() -> Result<String> {
     let field = |file: &str, name: &str| -> Result<String> {
         let text = std::fs::read_to_string(file)?;
@@ -122,7 +121,7 @@ pub(crate) fn which(names: &[&str]) -> Option<PathBuf> {
     names.iter().find_map(|name| std::env::split_paths(&path).map(|dir| dir.join(name)).find(|file| file.is_file()))
 }
 
-/// The command as a person would type it.
+/// The command line as text.
 fn shown(command: &Command) -> String {
     let words = std::iter::once(command.get_program()).chain(command.get_args());
     words.map(|word| word.to_string_lossy().into_owned()).collect::<Vec<_>>().join(" ")

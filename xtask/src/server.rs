@@ -1,6 +1,6 @@
-//! A server process for the length of a measurement.
+//! A server process that runs for the duration of a measurement.
 //!
-//! Invariants: it is ended when the value is dropped, whatever comes of the measurement; what it says goes to the terminal.
+//! Invariants: dropping the value kills the process; its standard error goes to the terminal.
 
 use crate::{clock, run};
 use anyhow::{Context, Result, bail};
@@ -11,7 +11,7 @@ use std::process::{Child, Command, Stdio};
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;
 
-/// How long it may take until it listens.
+/// How long the server may take to start listening.
 const START_LIMIT: Duration = Duration::from_secs(20);
 
 /// A running server.
@@ -28,7 +28,7 @@ impl Server {
         let start = clock::now();
         while TcpStream::connect(("127.0.0.1", port)).is_err() {
             if let Some(status) = server.child.try_wait()? {
-                bail!("the server ended at once: {status}");
+                bail!("the server exited during startup: {status}");
             }
             if start.elapsed() > START_LIMIT {
                 bail!("the server does not listen after {} s", START_LIMIT.as_secs());
@@ -51,12 +51,12 @@ impl Server {
         Server::start(command.envs(settings), port)
     }
 
-    /// Its address.
+    /// The address of the client port.
     pub(crate) fn address(&self) -> String {
         format!("127.0.0.1:{}", self.port)
     }
 
-    /// Its process.
+    /// The process id.
     pub(crate) fn pid(&self) -> String {
         self.child.id().to_string()
     }
@@ -64,24 +64,24 @@ impl Server {
 
 impl Drop for Server {
     fn drop(&mut self) {
-        // It may have ended by itself; then there is nothing to kill and its code is collected below.
+        // Killing fails if the process has already exited. `wait` reaps it in either case.
         drop(self.child.kill());
         drop(self.child.wait());
     }
 }
 
-/// What a server on this machine answers, head and all.
+/// Sends a GET to a local port and returns the raw response, including its headers.
 pub(crate) fn get(port: u16, path: &str) -> Result<String> {
     let mut stream = TcpStream::connect(("127.0.0.1", port))?;
-    // One write: a server that answers the first piece and closes would reset the connection for the rest.
+    // Write the request at once: a server that replies to a partial request and closes would reset the connection.
     stream.write_all(format!("GET {path} HTTP/1.0\r\nHost: 127.0.0.1\r\n\r\n").as_bytes())?;
     let mut answer = String::new();
     stream.read_to_string(&mut answer)?;
     Ok(answer)
 }
 
-/// A port that was free a moment ago, another one each time. From 32,768 on systems lend ports to outgoing connections, also one that
-/// a server is about to listen on.
+/// Returns a currently free port, a different one on each call. Ports from 32,768 up are avoided: the system could
+/// assign one to an outgoing connection before the server binds it.
 pub(crate) fn free_port() -> Result<u16> {
     static TRIED: AtomicU32 = AtomicU32::new(0);
     const PORTS: std::ops::Range<u32> = 10_000..32_768;

@@ -1,10 +1,11 @@
-//! `cargo xtask sim`: parts of the cluster in virtual time, far larger and far unluckier than real processes can be.
+//! `cargo xtask sim`: simulates parts of the cluster in virtual time, with more nodes and faults than real processes
+//! allow.
 //!
-//! The simulators live beside the values they drive, as tests that are ignored otherwise, and take their arguments from the
-//! environment; this file builds them, passes the arguments and says what ran where.
+//! The simulators are ignored tests in `mesh` that read their arguments from the environment. This file builds and runs
+//! them, and prints the commit and the machine.
 //!
-//! Invariants: release builds; equal arguments give equal results, and whatever is broken is printed with the command that
-//! shows it again.
+//! Invariants: results are deterministic for given arguments; each failure is printed with the command that reproduces
+//! it.
 
 mod slot;
 
@@ -13,10 +14,10 @@ use crate::run;
 use anyhow::Result;
 use clap::{Args, Subcommand};
 
-/// The test that tells the stories of membership.
+/// The test that runs the membership scenarios.
 const STORIES: &str = "membership::tests::command::stories";
 
-/// What is simulated: slots, if nothing else is said.
+/// The simulator to run; the default is `slot`.
 #[derive(Args)]
 #[command(args_conflicts_with_subcommands = true)]
 pub(crate) struct Options {
@@ -28,49 +29,49 @@ pub(crate) struct Options {
 
 #[derive(Subcommand)]
 enum Kind {
-    /// Slots with two copies and a witness, under faults: order, loss, repeats, what is told, and how long it takes.
+    /// Replicated slots under faults: order, loss, duplicates, gap notices and recovery time.
     Slot(slot::Runs),
-    /// Who is in the cluster: loss, cuts, pauses, crashes and restarts; nobody is wronged, everyone agrees in the end.
+    /// Membership under loss, partitions, pauses, crashes and restarts: no false failures, and eventual agreement.
     Members(Members),
-    /// Who wants which room: a million rooms on a hundred nodes, what interest costs and how it heals.
+    /// Room interest with a million rooms on a hundred nodes: its cost and its repair.
     Interest(Interest),
 }
 
-/// Which stories, and how many.
+/// Options of `cargo xtask sim members`.
 #[derive(Args)]
 struct Members {
-    /// Only this story: loss-10, loss-20, loss-30, chaos, blink, starved, islands.
+    /// Only this scenario: loss-10, loss-20, loss-30, chaos, blink, starved, islands.
     #[arg(long, default_value = "")]
     story: String,
-    /// Nodes of the cluster; small ones in turn without it. With `--figures` the largest cluster (300).
+    /// Cluster size [default: several small sizes]. With `--figures`, the largest cluster [default: 300].
     #[arg(long)]
     nodes: Option<u16>,
     /// The first seed.
     #[arg(long, default_value_t = 1)]
     first: u64,
-    /// So many seeds, one after the other.
+    /// Number of consecutive seeds.
     #[arg(long, default_value_t = 10)]
     seeds: u64,
-    /// Print the tables of docs/scaling.md instead: 3 to 300 nodes.
+    /// Print the scaling tables for 3 to 300 nodes instead.
     #[arg(long, conflicts_with_all = ["story", "bugs"])]
     figures: bool,
-    /// Plant the mistakes of mesh/bugs one at a time in a copy of the tree; each must break a story.
+    /// Inject the bugs of mesh/bugs one at a time into a copy of the tree; each must make a scenario fail.
     #[arg(long, conflicts_with = "story")]
     bugs: bool,
 }
 
-/// How large.
+/// Options of `cargo xtask sim interest`.
 #[derive(Args)]
 struct Interest {
-    /// Nodes of the cluster.
+    /// Number of nodes.
     #[arg(long, default_value_t = 100)]
     nodes: u16,
-    /// Rooms.
+    /// Number of rooms.
     #[arg(long, default_value_t = 1_000_000)]
     rooms: u32,
 }
 
-/// Runs the simulation; true when nothing was broken.
+/// Runs the simulation. Returns true if no invariant was violated.
 pub(crate) fn command(options: &Options) -> Result<bool> {
     println!("at commit {}, {}", run::commit()?, run::machine()?);
     let Some(kind) = &options.kind else { return slot::command(&options.slot) };
@@ -102,7 +103,7 @@ pub(crate) fn command(options: &Options) -> Result<bool> {
     }
 }
 
-/// One ignored test of `mesh`, with these arguments; whether it passed.
+/// Runs one ignored test of `mesh` with these environment variables. Returns whether it passed.
 fn simulate(target: &str, test: &str, arguments: &[(&str, String)]) -> Result<bool> {
     let mut cargo = run::cargo(&["test", "--release", "--locked", "-p", "mesh", target, "--"]);
     cargo.args(["--ignored", "--exact", "--nocapture", test]);
@@ -110,11 +111,11 @@ fn simulate(target: &str, test: &str, arguments: &[(&str, String)]) -> Result<bo
     Ok(run::tee(&mut cargo)?.success)
 }
 
-/// Tells every story in a copy of the tree; whether one ends badly.
+/// Runs every membership scenario in a copy of the tree. Returns a description if one fails.
 fn stories(copy: &Copy, seeds: u64) -> Result<Option<String>> {
     let build = ["test", "--release", "--locked", "-p", "mesh", "--lib"];
     run::check(&mut copy.cargo(&[&build[..], &["--no-run"]].concat()))?;
     let mut cargo = copy.cargo(&[&build[..], &["--", "--ignored", "--exact", "--nocapture", STORIES]].concat());
     let told = run::tee(cargo.env("SIM_SEEDS", seeds.to_string()))?;
-    Ok((!told.success).then(|| "a story was broken".to_owned()))
+    Ok((!told.success).then(|| "a scenario failed".to_owned()))
 }

@@ -1,19 +1,19 @@
-//! `cargo xtask cluster-soak` and `hot-room`: the cluster's promises under load, seen from outside.
+//! `cargo xtask cluster-soak` and `hot-room`: black-box tests of the cluster's guarantees under load.
 //!
-//! The script `xtask/e2e/soak.mjs` starts three real processes, drives them with `loadtest`, joins late with the official
-//! client on a node that does not own the room, and watches a node that has no part in it; `hot_room.mjs` floods one room
-//! beside quiet ones. This file builds and starts them.
+//! This file builds the binaries and runs two scripts in `xtask/e2e`. `soak.mjs` loads three nodes with `loadtest`,
+//! joins late on a node that does not own the room, and monitors a node that has no role for the room. `hot_room.mjs`
+//! floods one room next to quiet ones.
 //!
-//! Invariant: release binaries, because a debug build's latency says nothing.
+//! Invariant: it uses release binaries, because the latency of a debug build is not representative.
 
 use crate::{install, run};
 use anyhow::Result;
 use clap::Args;
 
-/// What to soak.
+/// Options of `cargo xtask cluster-soak`.
 #[derive(Args)]
 pub(crate) struct Options {
-    /// How long the publishers run.
+    /// Duration of the load in seconds.
     #[arg(long, default_value_t = 60)]
     seconds: u32,
     /// Messages a second, over all publishers.
@@ -24,7 +24,7 @@ pub(crate) struct Options {
     members: u32,
 }
 
-/// Builds the release binaries and runs the script; true when every promise held.
+/// Builds the release binaries and runs the soak test. Returns true if every guarantee held.
 pub(crate) fn command(options: &Options) -> Result<bool> {
     let mut script = install::release_script("soak.mjs")?;
     for (name, value) in [("seconds", options.seconds), ("rate", options.rate), ("members", options.members)] {
@@ -33,7 +33,7 @@ pub(crate) fn command(options: &Options) -> Result<bool> {
     Ok(run::tee(&mut script)?.success)
 }
 
-/// The same for one room that says all it can.
+/// Builds the release binaries and runs the test that floods one room.
 pub(crate) fn hot_room() -> Result<bool> {
     println!("{}, commit {}", run::machine()?, run::commit()?);
     Ok(run::tee(&mut install::release_script("hot_room.mjs")?)?.success)

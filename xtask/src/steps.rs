@@ -1,8 +1,7 @@
-//! `cargo xtask test`: every check and test in order, each named and timed, stopping at the first that fails.
+//! `cargo xtask test`: runs every check and test in order, times each step, and stops at the first that fails.
 //!
-//! Invariants: the last line is `N passed, N failed`, counted from what the runners printed, also when a step fails; a step
-//! brings its own prerequisites, so that any of them runs alone with `--only`; a test of processes with deadlines gets a second
-//! try and is told as flaky then, a step that judges a history (`chaos`) never: what was lost once is lost.
+//! Invariants: the last line is `N passed, N failed`, summed from the runners' output, even when a step fails; each
+//! step installs its own prerequisites, so it can run alone with `--only`; no test is retried.
 
 mod lint;
 
@@ -13,7 +12,7 @@ use anyhow::{Context, Result, bail};
 use std::path::PathBuf;
 use std::process::Command;
 
-/// One step: its name on the command line, what it shows, and the work.
+/// A step: its name on the command line, a description of what it checks, and its function.
 struct Step {
     name: &'static str,
     shows: &'static str,
@@ -27,18 +26,22 @@ const STEPS: [Step; 19] = [
     Step { name: "eslint", shows: "JavaScript passes ESLint's recommended rules", run: lint::eslint },
     Step { name: "ruff", shows: "Python passes Ruff's default rules", run: lint::ruff },
     Step { name: "fuzz-check", shows: "the fuzz targets compile, which no other step does", run: fuzz::compiles },
-    Step { name: "tidy", shows: "the house rules hold", run: tidied },
+    Step { name: "tidy", shows: "the repository conventions hold", run: tidied },
     Step { name: "deny", shows: "licences, sources and bans of the dependency tree", run: deny },
     Step { name: "nextest", shows: "unit and integration tests of all crates", run: nextest },
-    Step { name: "instructions", shows: "no hot function costs a tenth more than before", run: instructions::hold },
+    Step {
+        name: "instructions",
+        shows: "no hot function is 10 % above its instruction baseline",
+        run: instructions::hold,
+    },
     Step { name: "doctest", shows: "examples in the documentation of the code", run: doctest },
     Step { name: "build", shows: "the binaries that the next steps start", run: build },
     Step { name: "e2e-js", shows: "the official JavaScript client on one and on three processes", run: e2e_js },
-    Step { name: "client", shows: "rooms of the client helper forget nothing, also in React", run: client },
+    Step { name: "client", shows: "the client package loses no room messages, also in React", run: client },
     Step { name: "e2e-python", shows: "python-socketio on one and on three processes", run: e2e_python },
     Step {
         name: "chaos",
-        shows: "real nodes find each other, come, go and are killed; all see one order, and nothing is lost",
+        shows: "real nodes form a cluster, scale and are killed; all clients see one order, and nothing is lost",
         run: chaos::short,
     },
     Step {
@@ -46,7 +49,7 @@ const STEPS: [Step; 19] = [
         shows: "the chat page, the demo, the Admin UI and a report in a headless browser",
         run: browser,
     },
-    Step { name: "docs", shows: "every command in README.md and docs/ does what it says", run: docs::run },
+    Step { name: "docs", shows: "the commands in README.md and docs/ succeed", run: docs::run },
     Step { name: "k8s", shows: "the manifests render, validate, agree with each other, and run", run: kube::run },
 ];
 
@@ -67,7 +70,7 @@ pub(crate) fn test(only: &[String], list: bool) -> Result<bool> {
     let start = clock::now();
     let (total, failure) = run_all(chosen);
     if let Some((step, error)) = &failure {
-        println!("\nstep `{step}` failed: {error:#}\nagain alone: cargo xtask test --only {step}");
+        println!("\nstep `{step}` failed: {error:#}\nto run it alone: cargo xtask test --only {step}");
     }
     println!("\nall steps took {:.0} s", start.elapsed().as_secs_f64());
     if total.flaky > 0 {
@@ -127,7 +130,8 @@ fn tidied() -> Result<Count> {
     Ok(Count::ONE)
 }
 
-/// Known flaws are not asked for here: the database is not to be had everywhere, the floors in `tidy` stand in for it.
+/// Runs cargo-deny without the advisory check, because the advisory database is not available everywhere. The minimum
+/// versions that `tidy` checks replace it.
 fn deny() -> Result<Count> {
     let mut deny = run::command(install::python()?.with_file_name("cargo-deny"));
     run::check(deny.args(["--locked", "check", "bans", "licenses", "sources"]))?;
@@ -144,8 +148,8 @@ fn doctest() -> Result<Count> {
     counted(&run::tee(&mut run::cargo(&["test", "--locked", "--workspace", "--doc"]))?, counts::libtest)
 }
 
-/// The same profile and packages as the tests, so that nothing is compiled twice: fewer packages ask for other features of what they
-/// share. The suites judge behaviour, `cargo xtask bench` speed.
+/// Builds the binaries with the same profile and packages as the tests, so that nothing is compiled twice. Fewer
+/// packages would change the features of shared dependencies.
 pub(crate) fn build() -> Result<Count> {
     run::check(&mut run::cargo(&["build", "--locked", "--workspace", "--bins", "--examples"]))?;
     Ok(Count::ONE)
@@ -186,7 +190,8 @@ fn browser() -> Result<Count> {
     node_tests(|name| BROWSER.contains(&name))
 }
 
-/// Runs the suites whose file name is wanted, two files at a time: each starts processes of its own, and mostly waits for them.
+/// Runs the end-to-end suites whose file name matches. Two files run at a time, because each mostly waits for its own
+/// server processes.
 fn node_tests(wanted: impl Fn(&str) -> bool) -> Result<Count> {
     let folder = install::e2e();
     let mut files: Vec<PathBuf> = std::fs::read_dir(&folder)?
@@ -229,7 +234,7 @@ fn tried_twice(read: fn(&str) -> Result<Count>, suite: impl Fn(Option<&str>) -> 
     Ok(count.after(counted(&suite(Some(&first.output))?, read)?))
 }
 
-/// The figures of a test runner; one that reports no failure but exits non-zero is an error.
+/// Parses a test runner's counts. A runner that reports no failure but exits non-zero is an error.
 fn counted(finished: &Finished, read: fn(&str) -> Result<Count>) -> Result<Count> {
     let count = read(&finished.output)?;
     if !finished.success && count.failed == 0 {

@@ -1,27 +1,28 @@
-//! `cargo xtask kill-store`, `damage-store` and `store-burst`: what the store promises, shown on real processes.
+//! `cargo xtask kill-store`, `damage-store` and `store-burst`: tests of the store's guarantees on real processes.
 //!
-//! The scripts in `xtask/e2e` kill and damage a node, and the example `burst` of `persistence` drives a store directly. This
-//! file builds and starts them. `cargo xtask test` runs short forms of all three.
+//! The scripts in `xtask/e2e` kill a node and damage its files, and the `burst` example of `persistence` drives a store
+//! directly. This file builds and runs them. `cargo xtask test` runs short forms of all three.
 //!
-//! Invariant: release binaries, because a debug build publishes too slowly to have much on its way when it is killed.
+//! Invariant: it uses release binaries, because a debug build is too slow to have many messages in flight when it is
+//! killed.
 
 use crate::{install, run};
 use anyhow::Result;
 use clap::Args;
 
-/// How often to kill.
+/// Options of `cargo xtask kill-store`.
 #[derive(Args)]
 pub(crate) struct Kill {
     /// Rounds of a burst, a kill and a restart.
     #[arg(long, default_value_t = 20)]
     rounds: u32,
 
-    /// Let each sync of the disk take at least so many milliseconds
+    /// Make each disk sync take at least this many milliseconds.
     #[arg(long, default_value_t = 0)]
     sync_ms: u32,
 }
 
-/// What to damage.
+/// Options of `cargo xtask damage-store`.
 #[derive(Args)]
 pub(crate) struct Damage {
     /// Only cases whose name contains this.
@@ -29,7 +30,7 @@ pub(crate) struct Damage {
     only: String,
 }
 
-/// How much to write.
+/// Options of `cargo xtask store-burst`.
 #[derive(Args)]
 pub(crate) struct Burst {
     /// Gigabytes to write in bursts. The store that is reopened holds as much, up to 2.
@@ -51,14 +52,14 @@ pub(crate) fn burst(options: &Burst) -> Result<bool> {
     Ok(run::tee(&mut cargo)?.success)
 }
 
-/// Kill -9 in a burst of publishes; true when every round held.
+/// Kills a node during bursts of publishes. Returns true if every round passed.
 pub(crate) fn kill(options: &Kill) -> Result<bool> {
     let mut script = install::release_script("kill_store.mjs")?;
     script.arg(format!("--rounds={}", options.rounds)).arg(format!("--sync-ms={}", options.sync_ms));
     Ok(run::tee(&mut script)?.success)
 }
 
-/// Every damage in the table; true when every case held.
+/// Runs every damage case. Returns true if all passed.
 pub(crate) fn damage(options: &Damage) -> Result<bool> {
     let mut script = install::release_script("damage_store.mjs")?;
     script.arg(format!("--only={}", options.only));

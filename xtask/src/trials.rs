@@ -1,9 +1,9 @@
-//! `cargo xtask joins`, `stalled`, `waiting` and `overload`: promises that no steady load shows, several rounds each.
+//! `cargo xtask joins`, `stalled`, `waiting` and `overload`: tests of guarantees that a steady load does not exercise.
 //!
-//! `loadtest` tries them (its presets of the same names); this file builds, gives server and generator a core each, and
-//! prints each figure with its spread, the machine, the commit and the command.
+//! Each runs the `loadtest` preset of the same name for several rounds. This file builds the binaries, pins server and
+//! generator to one core each, and prints each result with its range, the machine, the commit and the command.
 //!
-//! Invariants: release builds; a fresh server for every round; the last line counts rounds in which the promise held.
+//! Invariants: release builds are used; every round has a new server; the last line counts the rounds that passed.
 
 use crate::run;
 use crate::server::Server;
@@ -14,7 +14,7 @@ use serde_json::Value;
 const SERVER_CORE: &str = "0";
 const GENERATOR_CORE: &str = "1";
 
-/// What is shown of the report of `loadtest joins`: what it is, and where it stands.
+/// The printed results of `loadtest joins`: a label and a JSON pointer into its report.
 const JOINS: [(&str, &str); 5] = [
     ("clients that saw everything", "/whole"),
     ("messages a second", "/acked_per_second"),
@@ -22,9 +22,9 @@ const JOINS: [(&str, &str); 5] = [
     ("join p99 ms", "/join/p99_ms"),
     ("join max ms", "/join/max_ms"),
 ];
-/// The same of `loadtest stalled`.
+/// The printed results of `loadtest stalled`.
 const STALLED: [(&str, &str); 8] = [
-    ("stalled members not cut off", "/kept"),
+    ("stalled members still connected", "/kept"),
     ("MiB before", "/before_mib"),
     ("MiB at most", "/peak_mib"),
     ("MiB in the kernel at most", "/kernel_mib"),
@@ -34,41 +34,41 @@ const STALLED: [(&str, &str); 8] = [
     ("others p99 ms, members stalled", "/stalled/p99_ms"),
 ];
 
-/// The same of `loadtest waiting`.
+/// The printed results of `loadtest waiting`.
 const WAITING: [(&str, &str); 6] = [
-    ("sessions given back", "/back"),
+    ("sessions recovered", "/back"),
     ("MiB before", "/before_mib"),
     ("MiB with all waiting", "/after_mib"),
     ("KiB for each", "/kib_each"),
-    ("return p50 ms", "/returned/p50_ms"),
-    ("return p99 ms", "/returned/p99_ms"),
+    ("recovery p50 ms", "/returned/p50_ms"),
+    ("recovery p99 ms", "/returned/p99_ms"),
 ];
 
-/// The same of `loadtest overload`.
+/// The printed results of `loadtest overload`.
 const OVERLOAD: [(&str, &str); 9] = [
-    ("messages a second it takes", "/capacity"),
+    ("capacity, messages a second", "/capacity"),
     ("offered in the overload", "/offered"),
     ("taken", "/taken"),
     ("refused, with a time to retry", "/refused"),
-    ("answered otherwise", "/strange"),
+    ("other replies", "/strange"),
     ("held back", "/held_back"),
-    ("clients cut off", "/cut"),
+    ("clients disconnected", "/cut"),
     ("MiB at most", "/peak_mib"),
     ("seconds to recover", "/recovered_s"),
 ];
-/// The limit of memory that a server is overloaded with (`limits.memory_bytes`), and that the trial expects.
+/// The server's `limits.memory_bytes` in the overload trial, which `loadtest overload` expects.
 const CEILING: &str = "512MiB";
 
-/// How often, and what the trial itself is told.
+/// Options common to the trials.
 #[derive(Args)]
 pub(crate) struct Options {
     /// Rounds, each with a fresh server.
     #[arg(long, default_value_t = 3)]
     rounds: u32,
-    /// Bytes that may wait for one connection (`limits.queue_bytes`), however long; the defaults of the server otherwise.
+    /// Set the server's `limits.queue_bytes` and extend its lag and ping timeouts [default: the server's defaults].
     #[arg(long, value_name = "SIZE")]
     queue_bytes: Option<String>,
-    /// Options of the trial (`loadtest joins --help`), behind `--`.
+    /// Options for the trial, after `--`; see `loadtest joins --help`.
     #[arg(last = true)]
     load: Vec<String>,
 }
@@ -115,7 +115,7 @@ fn command(trial: &str, figures: &[(&str, &str)], options: &Options) -> Result<b
     Ok(held == options.rounds)
 }
 
-/// One round: the report, and whether the promise held.
+/// Runs one round. Returns its report and whether it passed.
 fn round(trial: &str, options: &Options) -> Result<(Value, bool)> {
     let data = run::target().join("trial");
     let patient = |bytes: &String| {
@@ -138,11 +138,11 @@ fn round(trial: &str, options: &Options) -> Result<(Value, bool)> {
     }
     let ended = run::tee(&mut load)?;
     let report =
-        ended.output.lines().rev().find(|line| line.starts_with('{')).context("the trial came to no result")?;
+        ended.output.lines().rev().find(|line| line.starts_with('{')).context("the trial printed no report")?;
     Ok((serde_json::from_str(report).context("cannot read the trial's report")?, ended.success))
 }
 
-/// The middle value of a figure, and between what it lies.
+/// Formats the median, minimum and maximum of one result over all reports.
 fn spread(reports: &[Value], place: &str) -> String {
     let mut values: Vec<f64> = reports.iter().filter_map(|report| report.pointer(place)?.as_f64()).collect();
     values.sort_by(f64::total_cmp);

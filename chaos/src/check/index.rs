@@ -1,27 +1,27 @@
-//! Where each message stands, by what the whole run says.
+//! An index of each message's position and outcome, built from all entries of a round.
 //!
-//! Invariant: a message has one place, that of its first ack, else that of its history; a place has one message.
+//! Invariant: a message has one position, taken from its first ack or else from a history; a position has one message.
 
 use std::collections::{BTreeMap, HashMap, HashSet};
 
 use super::{Anomaly, Promise, Verdict};
 use crate::record::{Entry, Item, Place, What};
 
-/// What became of one message.
+/// The outcome of publishing one message.
 #[derive(Debug, Default)]
 pub(super) struct Fate<'a> {
     pub(super) room: &'a str,
-    /// Every answer that said yes.
+    /// The position in each ack.
     pub(super) acks: Vec<&'a Place>,
-    /// It was sent and has no answer.
+    /// Whether the last attempt has no final reply.
     pub(super) is_open: bool,
 }
 
-/// The history of a room at the end.
+/// A room's history at the end of the round.
 #[derive(Debug)]
 pub(super) struct Final<'a> {
     pub(super) at: &'a Place,
-    /// Of this run.
+    /// The items that belong to this round.
     items: Vec<&'a Item>,
     mids: HashSet<&'a str>,
     earlier: HashSet<&'a str>,
@@ -36,42 +36,42 @@ impl Final<'_> {
         self.earlier.contains(mid)
     }
 
-    /// No message twice, each publisher's in its order, offsets rising within an epoch.
+    /// Checks that no message appears twice, that each publisher's order holds, and that offsets rise within an epoch.
     pub(super) fn check_order(&self, room: &str, verdict: &mut Verdict) {
         let mut seen = HashSet::new();
         let (mut offsets, mut numbers) = (HashMap::new(), HashMap::new());
         for Item { at, mid } in &self.items {
             if !seen.insert(mid) {
-                verdict.find(Anomaly::Duplicate, room, format!("{mid} is twice in its history"));
+                verdict.find(Anomaly::Duplicate, room, format!("{mid} appears twice in the history"));
                 continue;
             }
             let (publisher, number) = split(mid);
             if numbers.insert(publisher, number).is_some_and(|before| before >= number) {
-                verdict.find(Anomaly::Reordered, room, format!("{mid} stands behind a later one of its publisher"));
+                verdict.find(Anomaly::Reordered, room, format!("{mid} follows a later message of its publisher"));
             }
             if offsets.insert(&at.epoch, at.offset).is_some_and(|before| before >= at.offset) {
                 verdict.find(
                     Anomaly::Reordered,
                     room,
-                    format!("{mid} stands behind a higher offset than its {}", at.offset),
+                    format!("{mid} at offset {} follows a higher offset", at.offset),
                 );
             }
         }
     }
 }
 
-/// See the module.
+/// The outcomes and positions of all messages, and the final history of each room.
 #[derive(Debug, Default)]
 pub(super) struct Index<'a> {
     pub(super) fates: BTreeMap<&'a str, Fate<'a>>,
     pub(super) histories: HashMap<&'a str, Final<'a>>,
     places: HashMap<&'a str, &'a Place>,
-    /// By room and epoch, every message with its offset.
+    /// The message id at each offset, by room and epoch.
     lineages: HashMap<(&'a str, &'a str), BTreeMap<u64, &'a str>>,
 }
 
 impl<'a> Index<'a> {
-    /// Reads the run once; two messages at one place are found here.
+    /// Builds the index and reports messages that share a position.
     pub(super) fn build(entries: &'a [Entry], promise: &Promise, verdict: &mut Verdict) -> Index<'a> {
         let mut index = Index::default();
         for entry in entries {
@@ -113,7 +113,7 @@ impl<'a> Index<'a> {
         self.fates.entry(mid).or_insert_with(|| Fate { room, ..Fate::default() })
     }
 
-    /// What one node tells of a room at the end; nodes must tell the same.
+    /// Stores a room's final history as one node returned it, and reports a difference from the previous node's.
     fn note_history(
         &mut self,
         room: &'a str,
@@ -128,7 +128,7 @@ impl<'a> Index<'a> {
         let told = Final { at, items: ours, mids, earlier };
         let other = self.histories.insert(room, told);
         if other.is_some_and(|other| other.at != at || other.items != self.histories[room].items) {
-            verdict.find(Anomaly::Divergence, room, "nodes tell different histories of it");
+            verdict.find(Anomaly::Divergence, room, "nodes return different histories");
         }
     }
 
@@ -149,19 +149,19 @@ impl<'a> Index<'a> {
         self.places.entry(mid).or_insert(at);
     }
 
-    /// Where the message stands; `None` if nobody ever said.
+    /// The message's position; `None` if it is in no ack and no history.
     pub(super) fn place_of(&self, mid: &str) -> Option<&'a Place> {
         self.places.get(mid).copied()
     }
 
-    /// The messages of a lineage behind an offset, rising.
+    /// The messages of an epoch after `offset`, in ascending order.
     pub(super) fn after(&self, room: &'a str, epoch: &'a str, offset: u64) -> impl Iterator<Item = (u64, &'a str)> {
         let lineage = self.lineages.get(&(room, epoch));
         lineage.into_iter().flat_map(move |all| all.range(offset + 1..).map(|(offset, mid)| (*offset, *mid)))
     }
 }
 
-/// A message's publisher (in its room) and its number there.
+/// Splits a message id into the publisher (with its room) and the sequence number.
 pub(super) fn split(mid: &str) -> (&str, u64) {
     let (publisher, number) = mid.rsplit_once('.').unwrap_or((mid, "0"));
     (publisher, number.parse().unwrap_or(0))

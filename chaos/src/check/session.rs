@@ -1,10 +1,12 @@
-//! What one session saw of one room.
+//! Checks the deliveries of one room to one session.
 //!
-//! Invariants: a session is owed every message of a lineage from the moment it joined until it is told that continuity was
-//! lost (`room:gap`, `recovered: false`, or a join without `since`); a stay that was cut off by a lost connection goes on
-//! when the session comes back and is told `recovered: true`; once and in order is owed per connection: live messages carry no
-//! offset, so who comes back asks from its last known position on, and gets again what it saw live behind that. Whoever is given
-//! its session again asks for nothing, and is owed once and in order over all of its connections.
+//! Invariants:
+//! - A session must receive every message of an epoch from its join until it is notified of lost continuity
+//!   (`room:gap`, `recovered: false`) or joins without `since`.
+//! - That obligation continues across a disconnect if the rejoin returns `recovered: true`.
+//! - Delivery is once and in order per connection. Live messages carry no offset, so a client rejoins from its last
+//!   known position and may receive again what it saw live after that position.
+//! - A recovered session does not rejoin. For it, delivery is once and in order across all of its connections.
 
 use std::collections::{HashMap, HashSet};
 
@@ -14,30 +16,30 @@ use super::{
 };
 use crate::record::{Item, Place};
 
-/// The answer to a join: where the room is, what was asked for, whether it could be proved, and what was missed.
+/// A join reply: the room's position, the requested `since`, the `recovered` flag, and the missed messages.
 pub(super) type Answer<'a> = (&'a Place, Option<&'a Place>, Option<bool>, &'a [Item]);
 
-/// A stretch of a lineage of which nothing may be missing.
+/// A range of offsets in one epoch from which the session must miss no message.
 #[derive(Debug)]
 struct Stay<'a> {
     epoch: &'a str,
-    /// Exclusive.
+    /// The start offset, exclusive.
     from: u64,
-    /// Up to here it must have seen everything already.
+    /// The highest offset that the session has reached. A missing message below it is a gap.
     upto: u64,
 }
 
-/// See the module.
+/// The delivery state of one session in one room.
 #[derive(Debug, Default)]
 pub(super) struct Member<'a> {
     is_joined: bool,
-    /// It went for good: nobody waits for it.
+    /// Whether the client left permanently, so that no reconnect is expected.
     has_left: bool,
-    /// Ever.
+    /// The messages received on any connection.
     seen: HashSet<&'a str>,
-    /// Since it joined, live or in the answer.
+    /// The messages received since the session joined on this connection, live or in a join reply.
     here: HashSet<&'a str>,
-    /// Per lineage, the offset that the next live message must exceed.
+    /// For each epoch, the offset that the next live message must exceed.
     offsets: HashMap<&'a str, u64>,
     numbers: HashMap<&'a str, u64>,
     ended: Vec<Stay<'a>>,
@@ -72,7 +74,7 @@ impl<'a> Member<'a> {
             (Some(since), Some(true)) => {
                 verdict.counts.recovered += 1;
                 if since.epoch != at.epoch {
-                    let text = format!("{who} was told that nothing is missing between {since:?} and {at:?}");
+                    let text = format!("{who} got `recovered: true` across epochs, from {since:?} to {at:?}");
                     verdict.find(Anomaly::Epoch, room, text);
                 }
                 match &mut self.stay {
@@ -88,13 +90,13 @@ impl<'a> Member<'a> {
                 verdict.find(
                     Anomaly::Gap,
                     room,
-                    format!("{who} asked for {since:?} and was not told whether it got it"),
+                    format!("{who} joined since {since:?} and the reply has no `recovered` flag"),
                 );
                 self.begin(&at.epoch, at.offset, at.offset);
             }
             (None, _) => self.begin(&at.epoch, at.offset, at.offset),
         }
-        // A session cannot have been in a place that the room never had.
+        // Within an epoch, the room's final position cannot be lower than a position that a join returned.
         if index
             .histories
             .get(room)
@@ -103,7 +105,7 @@ impl<'a> Member<'a> {
             verdict.find(
                 Anomaly::Epoch,
                 room,
-                format!("{who} joined at {at:?}, which the room has not reached any more"),
+                format!("{who} joined at {at:?}, which is beyond the room's final position"),
             );
         }
     }
@@ -119,7 +121,11 @@ impl<'a> Member<'a> {
         verdict.counts.deliveries += 1;
         match index.fates.get(mid) {
             None => {
-                return verdict.find(Anomaly::Phantom, room, format!("{who} received {mid}, which nobody published"));
+                return verdict.find(
+                    Anomaly::Phantom,
+                    room,
+                    format!("{who} received {mid}, which was never published"),
+                );
             }
             Some(fate) if fate.room != room => {
                 return verdict.find(Anomaly::Phantom, room, format!("{who} received {mid} of {}", fate.room));
@@ -152,23 +158,23 @@ impl<'a> Member<'a> {
         }
     }
 
-    /// `room:gap`.
+    /// Handles a `room:gap` notice.
     pub(super) fn told(&mut self, at: &'a Place, verdict: &mut Verdict) {
         verdict.counts.gaps_told += 1;
         self.begin(&at.epoch, at.offset, at.offset);
     }
 
-    /// The connection ended; the stay goes on if the session is told so when it comes back.
+    /// Handles a disconnect. The current range continues if the session later recovers.
     pub(super) fn leave(&mut self) {
         self.is_joined = false;
     }
 
-    /// It will not come back; what it is owed ends with what it saw.
+    /// Handles a permanent leave. No message after the last one received is required.
     pub(super) fn go(&mut self) {
         (self.is_joined, self.has_left) = (false, true);
     }
 
-    /// The session was given back to its client, with this room.
+    /// Handles the recovery of the session, which restores its membership of this room.
     pub(super) fn go_on(&mut self) {
         self.is_joined = true;
     }
@@ -177,10 +183,10 @@ impl<'a> Member<'a> {
         self.ended.extend(self.stay.replace(Stay { epoch, from, upto }));
     }
 
-    /// What is missing, when nothing more will come.
+    /// Reports the missing messages at the end of the round.
     pub(super) fn finish(mut self, index: &Index<'a>, who: &str, room: &'a str, verdict: &mut Verdict) {
         if !self.is_joined && !self.has_left && (self.stay.is_some() || !self.ended.is_empty()) {
-            verdict.find(Anomaly::Stuck, room, format!("{who} did not come back"));
+            verdict.find(Anomaly::Stuck, room, format!("{who} did not reconnect"));
         }
         let goes_on = self.is_joined;
         for stay in std::mem::take(&mut self.ended) {

@@ -1,11 +1,11 @@
-//! One fabricated run per anomaly: each check is seen to fail, and a run without a fault to pass.
+//! One synthetic run per anomaly, so that each check is shown to fail, and fault-free runs that must pass.
 
 use super::*;
 use crate::record::{Item, Place};
 
 const ROOM: &str = "r";
 
-/// A run of two publishers `a` and `b` and two sessions, told step by step; every entry is a microsecond after the last.
+/// Builds a run with the publishers `a` and `b` and two sessions, one entry at a time, with increasing timestamps.
 #[derive(Default)]
 struct Run {
     entries: Vec<Entry>,
@@ -41,7 +41,7 @@ impl Run {
         self.say("p", What::Publish { room: room(), mid: mid.to_owned() })
     }
 
-    /// Published, acked, and kept in the history.
+    /// Records a message as published, acked and stored in the history.
     fn ack(&mut self, mid: &str, at: Place) -> &mut Run {
         self.keep(mid, at.clone());
         self.publish(mid).say("p", What::Acked { room: room(), mid: mid.to_owned(), at })
@@ -72,14 +72,14 @@ impl Run {
         self.say(who, What::Gap { room: room(), at })
     }
 
-    /// The history at the end, whose room is at the given place.
+    /// Adds the final history, with the room at position `at`, and checks the run.
     fn verdict(&mut self, at: Place, promise: &Promise) -> Verdict {
         let items = self.history.clone();
         self.say("auditor", What::History { room: room(), at, items });
         check(&self.entries, promise)
     }
 
-    /// The anomalies of a run in which everything is promised.
+    /// The anomalies of the run if no fault is expected.
     fn anomalies(&mut self, at: Place) -> Vec<Anomaly> {
         let verdict = self.verdict(at, &Promise::default());
         let mut found: Vec<Anomaly> = verdict.findings.iter().map(|finding| finding.anomaly).collect();
@@ -88,7 +88,7 @@ impl Run {
     }
 }
 
-/// Two sessions from the start; a.1, b.1 and a.2 are acked at 10, 14 and 15.
+/// A run in which two sessions join first, and a.1, b.1 and a.2 are acked at the offsets 10, 14 and 15.
 fn start() -> Run {
     let mut run = Run::default();
     run.join("s", place("e", 7)).join("t", place("e", 7));
@@ -235,7 +235,7 @@ fn an_epoch_that_changes_or_stays_against_the_promise_is_found() {
     assert_eq!(
         run.verdict(place("e", 15), &promise).count(Anomaly::Epoch),
         1,
-        "two sides wrote and nobody saw another epoch"
+        "both sides wrote, but no second epoch was seen"
     );
 }
 

@@ -22,7 +22,7 @@ use crate::status::Report;
 const PROCESS_POLL: Duration = Duration::from_millis(25);
 /// How often a node's report is requested.
 const REPORT_POLL: Duration = Duration::from_millis(200);
-/// The figures of a report are up to two seconds old, so "safe" counts only after it has lasted longer than that.
+/// The values in a report are up to two seconds old, so "safe" counts only after it has lasted longer than that.
 const SAFE_FOR: Duration = Duration::from_millis(2_500);
 
 /// A point in time, with the CPU time that all nodes had used until then.
@@ -44,7 +44,7 @@ pub(super) struct Nodes {
 }
 
 impl Nodes {
-    /// `patience` limits each wait for a stop, for readiness and for safety.
+    /// `timeout` limits each wait for a stop, for readiness and for safety.
     pub(super) fn new(cluster: Cluster, patience: Duration) -> Nodes {
         Nodes { throttle: Throttle::default(), cluster, api: Rc::default(), patience, past_cpu: Duration::ZERO }
     }

@@ -1,7 +1,7 @@
-//! The fields of Kubernetes' objects that localset runs; see the API reference for their meaning.
+//! The fields of the Kubernetes objects that localset runs. The Kubernetes API reference defines their meaning.
 //!
-//! Invariants: every field of a workload is either honoured or named here as one that changes nothing on one machine
-//! (`Ignored`); any other is refused, so that nothing in a manifest is passed over in silence. Defaults are those of the API.
+//! Invariants: every workload field is either implemented or listed as having no effect on one machine (`Ignored`); any
+//! other field is rejected, so that nothing in a manifest is silently skipped. Defaults are those of the API.
 
 mod pod;
 
@@ -10,7 +10,7 @@ use serde::de::IgnoredAny;
 
 pub(crate) use pod::{Container, PodSpec, Port, Probe};
 
-/// A field that changes nothing here.
+/// A field that has no effect in localset.
 type Ignored = Option<IgnoredAny>;
 
 #[derive(Clone, Debug, Deserialize)]
@@ -40,7 +40,7 @@ pub(crate) struct SetSpec {
     pub(crate) persistent_volume_claim_retention_policy: Retention,
     #[serde(default)]
     pub(crate) volume_claim_templates: Vec<Claim>,
-    /// Kept as it is: see [`Revision`].
+    /// The pod template is parsed separately, into a `Revision`.
     #[serde(rename = "template")]
     _template: IgnoredAny,
     #[serde(rename = "selector")]
@@ -163,7 +163,7 @@ pub(crate) struct AutoscalerSpec {
     pub(crate) behavior: Behavior,
 }
 
-/// Only metrics of pods, with an average as their target.
+/// An autoscaler metric. Only `Pods` metrics with an average target are supported.
 #[derive(Clone, Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(crate) struct Metric {

@@ -1,7 +1,7 @@
-//! A cluster with a crowd of clients, on which something is tried.
+//! The harness of a trial: a cluster with client load.
 //!
-//! Invariants: clients know the address of the service and nothing else, unless a trial gives them pods; a trial passes only if
-//! clients saw nothing wrong and no pod had a fault: a SIGKILL, a bad end, a restart that nobody asked for.
+//! Invariants: clients know only the service's address, unless a trial gives them pod addresses; a trial passes only if
+//! clients saw no anomaly and no pod had a fault, such as a needed SIGKILL, a failed exit or an unexpected restart.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -22,49 +22,49 @@ use crate::pod::Pod;
 use crate::services::{Endpoint, front};
 use crate::{scaler, secrets};
 
-/// How long pods may take to be as they should, and the nodes to be one cluster after that.
+/// How long the pods may take to reach the desired state, and the nodes to form a cluster.
 pub(crate) const PATIENCE: Duration = Duration::from_secs(180);
-/// What an operator shows a pod, as docs/how-to/kubernetes.md says.
+/// The arguments that pass the admin key to a command in a pod.
 const KEY: [&str; 2] = ["--key-file", "/etc/starling-key/admin.key"];
-/// How long a pod may take to say how it is.
+/// The timeout of a status command in a pod.
 const ANSWER_PATIENCE: Duration = Duration::from_secs(10);
-/// How often something that is waited for is looked at.
+/// How often a condition is polled.
 const LOOK: Duration = Duration::from_millis(100);
 /// Seconds over which connections are moved to new pods.
 const REBALANCE: &str = "5";
-/// Clients in a room, unless that makes fewer or more rooms than these.
+/// The target number of clients per room. The number of rooms is clamped to `ROOMS_MIN..=ROOMS_MAX`.
 const CLIENTS_PER_ROOM: usize = 15;
 const ROOMS_MIN: usize = 10;
-/// With more of them a room would be silent for seconds without any fault.
+/// With more rooms, a room would get no message for seconds even without a fault.
 const ROOMS_MAX: usize = 50;
 
-/// Who is there while something is tried.
+/// The client load of a trial.
 #[derive(Clone, Copy, Debug, Args)]
 pub(crate) struct Crowd {
-    /// Clients in rooms.
+    /// Number of subscribers.
     #[arg(long, default_value_t = 1_500)]
     pub(crate) clients: usize,
     /// Messages a second, over all rooms.
     #[arg(long, default_value_t = 200)]
     pub(crate) rate: u64,
-    /// Ways in that they are spread over: the service is one.
+    /// The number of endpoints over which the clients are spread. The service counts as one.
     #[arg(skip = 1_usize)]
     pub(crate) ways: usize,
-    /// The longest pause of a room, but for one in a hundred, in milliseconds.
+    /// Maximum p99 delivery pause of a room, in milliseconds.
     #[arg(long, default_value_t = 3_000)]
     pub(crate) pause_max: u64,
 }
 
-/// See the module.
+/// A running cluster, and the rounds of client load on it.
 pub(crate) struct Arena {
     pub(crate) cluster: Rc<Cluster>,
     pub(crate) rounds: Rounds,
-    /// Whom clients that come from now on trust, where pods speak TLS.
+    /// The certificate that new clients trust, if the pods use TLS.
     trust: Option<Trust>,
 }
 
 impl Arena {
-    /// Begins to bring up what was rendered as `overlay`, with empty volumes.
+    /// Starts the rendered `overlay` with empty volumes. Does not wait for the pods.
     pub(crate) async fn open(dir: &Path, overlay: &str, crowd: Crowd) -> Result<Arena> {
         let own = dir.join("trial");
         if own.exists() {
@@ -73,7 +73,7 @@ impl Arena {
         fs::create_dir_all(&own)?;
         fs::copy(dir.join("images.json"), own.join("images.json")).context("there are no images")?;
         let rendered = dir.join("overlays").join(format!("{overlay}.json"));
-        let text = fs::read_to_string(&rendered).with_context(|| format!("there is no {}", rendered.display()))?;
+        let text = fs::read_to_string(&rendered).with_context(|| format!("cannot read {}", rendered.display()))?;
         let rooms = (crowd.clients / CLIENTS_PER_ROOM).clamp(ROOMS_MIN, ROOMS_MAX);
         let load = Load {
             rooms,
@@ -88,19 +88,19 @@ impl Arena {
         Ok(Arena { cluster: Cluster::start(&own, Objects::read(&text)?, None).await?, rounds, trust: None })
     }
 
-    /// From now on clients that come trust the certificate in this folder and no other.
+    /// Makes new clients trust only the certificate in this folder.
     pub(crate) fn trust(&mut self, folder: &Path) -> Result<()> {
         self.trust = Some(Trust::read(&folder.join("tls.crt"), secrets::NAME)?);
         Ok(())
     }
 
-    /// The way in for clients.
+    /// The client endpoint of the service.
     pub(crate) fn service(&self) -> Result<Door> {
         let address = front(&self.cluster.objects()).context("no service leads to the pods")?;
         Ok(Door { name: "service".to_owned(), address: address.into(), trust: self.trust.clone() })
     }
 
-    /// Pods that are ready, as ways in.
+    /// The client endpoints of the ready pods.
     pub(crate) fn pods(&self) -> Vec<Door> {
         let objects = self.cluster.objects();
         let port = objects.revision.container().ports.iter().find(|port| port.name.as_deref() == Some("http"));
@@ -113,33 +113,33 @@ impl Arena {
         ready.map(door).collect()
     }
 
-    /// Clients come in, through the service.
+    /// Starts a round in which clients connect through the service.
     pub(crate) async fn begin(&mut self) -> Result<Round> {
         let door = self.service()?;
         self.rounds.begin(vec![door], |_, _| true).await
     }
 
-    /// Clients come in and write to each other, and nothing happens to them.
+    /// Runs a round without a fault.
     pub(crate) async fn visit(&mut self, what: &str) -> Result<()> {
         let (round, fault) = (self.begin().await?, Fault::now(&self.rounds.rooms()));
         self.end(round, Fault { what: what.to_owned(), ..fault }).await?;
         Ok(())
     }
 
-    /// Waits until the nodes are one cluster again, and judges; see [`Rounds::end`].
+    /// Waits until the cluster is healthy, then ends and checks the round with [`Rounds::end`].
     pub(crate) async fn end(&mut self, round: Round, fault: Fault) -> Result<Evidence> {
         let healed = self.whole().await?;
         self.rounds.end(round, fault, &self.pods(), healed).await
     }
 
-    /// Waits until every pod is ready and every node says that all are one healthy cluster; how long that took.
+    /// Waits until every pod is ready and every node reports a healthy cluster. Returns the time taken.
     pub(crate) async fn whole(&self) -> Result<Duration> {
         let begun = Instant::now();
         loop {
             let ill = self.ill().await?;
             match ill {
                 None => return Ok(begun.elapsed()),
-                Some(why) if begun.elapsed() > PATIENCE => bail!("not whole after {} s: {why}", PATIENCE.as_secs()),
+                Some(why) if begun.elapsed() > PATIENCE => bail!("not healthy after {} s: {why}", PATIENCE.as_secs()),
                 Some(_) => sleep(LOOK).await,
             }
         }
@@ -149,13 +149,13 @@ impl Arena {
         let (wanted, pods) = (self.cluster.replicas() as usize, self.cluster.pods());
         let ready = pods.iter().filter(|pod| pod.ready_since.get().is_some() && !pod.ending.is_cancelled()).count();
         if ready != wanted || pods.len() != wanted {
-            return Ok(Some(format!("{ready} of {} pods are ready, {wanted} are to be", pods.len())));
+            return Ok(Some(format!("{ready} of {} pods are ready, {wanted} are wanted", pods.len())));
         }
         for pod in pods {
             let output = match ask(&pod, &["status", "--json"], ANSWER_PATIENCE).await {
                 Ok(output) => output,
-                // It may have ended since it was ready.
-                Err(error) => return Ok(Some(format!("{} does not say how it is: {error:#}", pod.name))),
+                // The process may have exited since the pod was ready.
+                Err(error) => return Ok(Some(format!("cannot get the status of {}: {error:#}", pod.name))),
             };
             let text = String::from_utf8_lossy(&output.stdout);
             let report: Value = serde_json::from_str(&text).unwrap_or_default();
@@ -163,7 +163,7 @@ impl Arena {
             let alive = members.iter().filter(|member| member["state"] == "alive").count();
             if !output.status.success() || alive != wanted {
                 return Ok(Some(format!(
-                    "{} knows {alive} nodes: {} {}",
+                    "{} reports {alive} live nodes: {} {}",
                     pod.name, output.status, report["complaints"]
                 )));
             }
@@ -171,13 +171,13 @@ impl Arena {
         Ok(None)
     }
 
-    /// What every pod says of a metric, by their numbers; `None` while one of them says nothing.
+    /// A metric's value on every pod, by ordinal; `None` if a pod does not reply.
     pub(crate) async fn figures(&self, metric: &str) -> Option<BTreeMap<u32, f64>> {
         let figures = scaler::read(&self.cluster, metric).await;
         (figures.len() == self.cluster.replicas() as usize).then_some(figures)
     }
 
-    /// Waits until every pod says something of a metric that `holds`; how long that took, `None` if it took too long.
+    /// Waits until a metric satisfies `holds` on every pod. Returns the time taken, or `None` on timeout.
     pub(crate) async fn until(
         &self,
         metric: &str,
@@ -188,7 +188,7 @@ impl Arena {
         until(patience, all).await
     }
 
-    /// Moves connections to emptier pods, as an operator does after scaling up; what the first pod says of it.
+    /// Runs `starling rebalance` in the first pod, as an operator does after scaling up. Returns its output.
     pub(crate) async fn rebalance(&self) -> Result<String> {
         let pod = self.cluster.pod(0)?;
         let output = ask(&pod, &["rebalance", "--over", REBALANCE, "--wait"], PATIENCE).await?;
@@ -196,13 +196,13 @@ impl Arena {
         if output.status.success() { Ok(text) } else { bail!("connections cannot be moved: {}\n{text}", output.status) }
     }
 
-    /// What the first pod says of the cluster.
+    /// The output of `starling status` in the first pod.
     pub(crate) async fn members(&self) -> Result<String> {
         let output = ask(&*self.cluster.pod(0)?, &["status"], ANSWER_PATIENCE).await?;
         Ok(String::from_utf8_lossy(&output.stdout).into_owned())
     }
 
-    /// Whether the volumes of the pod with this number hold something, wherever the pod is.
+    /// Whether all volume claims of the pod with this ordinal contain data, whether or not the pod exists.
     pub(crate) fn has_volume(&self, ordinal: u32) -> bool {
         let set = &self.cluster.objects().set;
         let pod = format!("{}-{ordinal}", set.metadata.name);
@@ -212,7 +212,7 @@ impl Arena {
         })
     }
 
-    /// Stops the pods and adds everything up; true if nothing was wrong.
+    /// Stops the pods and prints the totals. Returns true if every check passed.
     pub(crate) async fn finish(mut self) -> Result<bool> {
         self.cluster.stop().await?;
         let faults = self.cluster.journal.faults();
@@ -221,7 +221,7 @@ impl Arena {
     }
 }
 
-/// Waits until this holds; how long that took, `None` if it took too long.
+/// Polls until `holds` is true. Returns the time taken, or `None` on timeout.
 pub(crate) async fn until(patience: Duration, mut holds: impl AsyncFnMut() -> bool) -> Option<Duration> {
     let begun = Instant::now();
     while !holds().await {
@@ -233,8 +233,8 @@ pub(crate) async fn until(patience: Duration, mut holds: impl AsyncFnMut() -> bo
     Some(begun.elapsed())
 }
 
-/// Runs a command of the node in a pod, with the key of operators.
+/// Runs a `starling` command in a pod, with the admin key.
 async fn ask(pod: &Pod, words: &[&str], patience: Duration) -> Result<Output> {
     let words = ["/starling"].iter().chain(words).chain(&KEY).map(|word| (*word).to_owned()).collect::<Vec<_>>();
-    timeout(patience, pod.exec(&words)).await.context("it takes too long to answer")?
+    timeout(patience, pod.exec(&words)).await.context("the command timed out")?
 }

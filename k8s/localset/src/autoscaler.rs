@@ -1,7 +1,8 @@
-//! The HorizontalPodAutoscaler: how many pods a metric asks for.
+//! The HorizontalPodAutoscaler algorithm: computes the replica count from a metric.
 //!
-//! Invariants: the documented formula, `ceil(pods × average / target)`, with its tolerance; a change waits until it was asked for
-//! during a whole stabilisation window, and is never larger than the most generous policy allows; no clock, no IO.
+//! Invariants: it uses the documented formula, `ceil(pods × average / target)`, with its tolerance; a change applies
+//! only if it was recommended throughout the stabilization window, and is limited by the most permissive policy; it
+//! reads no clock and does no I/O.
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -10,9 +11,9 @@ use tokio::time::Instant;
 
 use crate::api::{AutoscalerSpec, Policy, PolicyKind, Rules};
 
-/// A ratio as near to 1 as this changes nothing.
+/// A ratio within this distance of 1 causes no scaling.
 const TOLERANCE: f64 = 0.1;
-/// Defaults of the API, where `behavior` says nothing.
+/// The API's defaults for fields that `behavior` omits.
 const DOWN_WINDOW: Duration = Duration::from_secs(300);
 const DOWN: [Policy; 1] = [Policy { kind: PolicyKind::Percent, value: 100, period_seconds: 15 }];
 const UP: [Policy; 2] = [
@@ -20,14 +21,14 @@ const UP: [Policy; 2] = [
     Policy { kind: PolicyKind::Pods, value: 4, period_seconds: 15 },
 ];
 
-/// What was asked for and done so far.
+/// The recent recommendations and scaling changes.
 #[derive(Debug, Default)]
 pub(crate) struct Memory {
     wishes: VecDeque<(Instant, u32)>,
     changes: VecDeque<(Instant, i64)>,
 }
 
-/// What the formula alone asks for; `values` has one figure of each pod that answered.
+/// The replica count that the formula recommends. `values` has one value for each pod that replied.
 pub(crate) fn wish(replicas: u32, values: &[f64], target: f64) -> u32 {
     if values.is_empty() || target <= 0.0 {
         return replicas;
@@ -37,14 +38,14 @@ pub(crate) fn wish(replicas: u32, values: &[f64], target: f64) -> u32 {
     if (ratio - 1.0).abs() <= TOLERANCE {
         return replicas;
     }
-    // Pods that did not answer count against the change: as if at the target when there would be fewer, as if idle when more.
+    // Missing pods dampen the change: they count as at the target when scaling down, and as idle when scaling up.
     let silent = (f64::from(replicas) - answered).max(0.0);
     let sum = values.iter().sum::<f64>() / target + if ratio < 1.0 { silent } else { 0.0 };
     let wish = whole(sum);
     if (wish > replicas) == (ratio > 1.0) { wish } else { replicas }
 }
 
-/// The least whole number that is not below; a rounding error is no pod.
+/// Rounds up, but ignores floating-point error just above an integer.
 fn whole(number: f64) -> u32 {
     let up = (number - 1e-9).ceil().clamp(0.0, f64::from(u32::MAX));
     #[expect(clippy::cast_possible_truncation, reason = "clamped above")]
@@ -53,7 +54,7 @@ fn whole(number: f64) -> u32 {
 }
 
 impl Memory {
-    /// One look: how many pods there are to be from now on, given what the formula asks for.
+    /// Records a recommendation and returns the new replica count.
     pub(crate) fn decide(&mut self, spec: &AutoscalerSpec, replicas: u32, wish: u32, now: Instant) -> u32 {
         let (up, down) = (spec.behavior.scale_up.as_ref(), spec.behavior.scale_down.as_ref());
         let (up_window, down_window) = (window(up, Duration::ZERO), window(down, DOWN_WINDOW));
@@ -66,7 +67,7 @@ impl Memory {
                 .filter(move |(at, _)| now.saturating_duration_since(*at) <= window)
                 .map(|(_, wish)| *wish)
         };
-        // Up to the least, down to the most that was asked for in its window.
+        // Scale up to the lowest recommendation in the window, or down to the highest.
         let least = within(up_window).min().unwrap_or(wish);
         let most = within(down_window).max().unwrap_or(wish);
         let stable = if replicas < least { least } else { replicas.min(most) };
@@ -88,7 +89,7 @@ impl Memory {
         chosen
     }
 
-    /// How far a policy lets the number go, given what was changed in its period.
+    /// The replica count up or down to which a policy allows scaling, given the changes within its period.
     fn limit(&self, policy: Policy, replicas: u32, up: bool, now: Instant) -> u32 {
         let period = Duration::from_secs(policy.period_seconds);
         let recent = self
@@ -109,7 +110,7 @@ fn window(rules: Option<&Rules>, default: Duration) -> Duration {
     rules.and_then(|rules| rules.stabilization_window_seconds).map_or(default, Duration::from_secs)
 }
 
-/// The sum of all series of a metric in a node's answer to Prometheus.
+/// The sum of all series of a metric in a Prometheus exposition.
 pub(crate) fn sum(exposition: &str, metric: &str) -> f64 {
     let value = |line: &str| {
         let rest = line.strip_prefix(metric)?;
@@ -142,7 +143,7 @@ mod tests {
         assert_eq!(wish(3, &[108.0, 109.0, 110.0], 100.0), 3);
         assert_eq!(wish(3, &[112.0, 112.0, 112.0], 100.0), 4);
         assert_eq!(wish(4, &[50.0; 4], 100.0), 2);
-        // One of four says nothing: it counts as full on the way down and as idle on the way up.
+        // One of four pods is missing: it counts as at the target when scaling down, and as idle when scaling up.
         assert_eq!(wish(4, &[50.0; 3], 100.0), 3);
         assert_eq!(wish(4, &[200.0; 3], 100.0), 6);
         assert_eq!(wish(4, &[], 100.0), 4);
@@ -153,11 +154,11 @@ mod tests {
         let (spec, mut memory, begin) = (spec(), Memory::default(), Instant::now());
         let at = |seconds: u64| begin + Duration::from_secs(seconds);
         assert_eq!(memory.decide(&spec, 3, 3, at(0)), 3);
-        assert_eq!(memory.decide(&spec, 3, 9, at(15)), 3, "asked for during less than the window");
-        assert_eq!(memory.decide(&spec, 3, 9, at(46)), 6, "twice as many a minute");
+        assert_eq!(memory.decide(&spec, 3, 9, at(15)), 3, "recommended for less than the window");
+        assert_eq!(memory.decide(&spec, 3, 9, at(46)), 6, "the count may double each minute");
         assert_eq!(memory.decide(&spec, 6, 9, at(61)), 6);
         assert_eq!(memory.decide(&spec, 6, 9, at(107)), 9);
-        assert_eq!(memory.decide(&spec, 9, 1, at(200)), 9, "somebody asked for nine within ten minutes");
+        assert_eq!(memory.decide(&spec, 9, 1, at(200)), 9, "nine were recommended within the last ten minutes");
         assert_eq!(memory.decide(&spec, 9, 1, at(801)), 8, "one pod in five minutes");
         assert_eq!(memory.decide(&spec, 8, 1, at(900)), 8);
         assert_eq!(memory.decide(&spec, 8, 1, at(1102)), 7);

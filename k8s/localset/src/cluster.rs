@@ -1,7 +1,7 @@
-//! A cluster of one workload: what the controllers ask for is done, again and again, until nothing is left to do.
+//! A cluster with one workload: the reconcile loop that executes the controllers' decisions.
 //!
-//! Invariants: one thread; the decisions are in `controller`, `services` and `autoscaler`, which know no clock and no
-//! process; whatever changes goes through [`Cluster::apply`] or [`Cluster::scale`].
+//! Invariants: it runs on one thread; decisions are made in `controller`, `services` and `autoscaler`, which use no
+//! clock and no processes; the desired state changes only through [`Cluster::apply`] and [`Cluster::scale`].
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
@@ -26,18 +26,18 @@ use crate::services::{self, Endpoint, Names};
 use crate::volumes::Store;
 use crate::{dns, scaler, secrets};
 
-/// How often controllers look.
+/// The interval of the reconcile loop.
 const LOOK: Duration = Duration::from_millis(100);
-/// How much longer than their grace period pods may take to be gone.
+/// How long pods may take to terminate beyond their grace period.
 const STOP_MARGIN: Duration = Duration::from_secs(15);
 
-/// See the module.
+/// The desired state of the workload, and its running pods.
 pub(crate) struct Cluster {
     pub(crate) journal: Journal,
     pub(crate) store: Store,
     objects: RefCell<Objects>,
     replicas: Cell<u32>,
-    /// The revision that all pods had last, see [`Wanted::current`].
+    /// The last revision that all pods ran; see [`Wanted::current`].
     current: RefCell<Rc<Revision>>,
     pods: RefCell<Vec<Rc<Pod>>>,
     made: Cell<u32>,
@@ -47,7 +47,7 @@ pub(crate) struct Cluster {
 }
 
 impl Cluster {
-    /// Makes the network and begins to bring up what the objects say. Only inside name spaces of this process.
+    /// Creates the network and starts reconciling the objects. This process must be in its own Linux namespaces.
     pub(crate) async fn start(dir: &Path, objects: Objects, replicas: Option<u32>) -> Result<Rc<Cluster>> {
         network::create()?;
         let cluster = Rc::new(Cluster {
@@ -63,7 +63,7 @@ impl Cluster {
             tasks: TaskTracker::new(),
         });
         for object in &objects.not_run {
-            cluster.journal.say("localset", &format!("{object} is for a real cluster: nothing was done with it"));
+            cluster.journal.say("localset", &format!("{object} needs a real cluster and is ignored"));
         }
         cluster.apply(objects)?;
         let socket = dns::open(network::HUB).await?;
@@ -86,46 +86,46 @@ impl Cluster {
         Ok(cluster)
     }
 
-    /// Takes other objects, as `kubectl apply` does; pods follow. The number of pods is left to whoever scales.
+    /// Replaces the objects, as `kubectl apply` does. The replica count is not changed.
     pub(crate) fn apply(&self, objects: Objects) -> Result<()> {
         self.image(&objects.revision)?;
         for made in secrets::make(&objects, &self.store)? {
-            self.journal.say("localset", &format!("made the Secret {made}, which is in no manifest"));
+            self.journal.say("localset", &format!("generated the Secret {made}, which is in no manifest"));
         }
         self.objects.replace(objects);
         self.refresh()
     }
 
-    /// What runs now.
+    /// The objects that were applied last.
     pub(crate) fn objects(&self) -> Objects {
         self.objects.borrow().clone()
     }
 
-    /// How many pods there are to be.
+    /// Sets the desired number of pods.
     pub(crate) fn scale(&self, replicas: u32) {
         if self.replicas.replace(replicas) != replicas {
-            self.journal.say("localset", &format!("{replicas} pods are to run"));
+            self.journal.say("localset", &format!("scaling to {replicas} pods"));
         }
     }
 
-    /// How many are to be.
+    /// The desired number of pods.
     pub(crate) fn replicas(&self) -> u32 {
         self.replicas.get()
     }
 
-    /// All pods, also those that end.
+    /// All pods, including terminating ones.
     pub(crate) fn pods(&self) -> Vec<Rc<Pod>> {
         self.pods.borrow().clone()
     }
 
-    /// A pod that does not end.
+    /// The pod with this ordinal, unless it is terminating.
     pub(crate) fn pod(&self, ordinal: u32) -> Result<Rc<Pod>> {
         let pods = self.pods.borrow();
         let pod = pods.iter().find(|pod| pod.ordinal == ordinal && !pod.ending.is_cancelled());
         pod.cloned().with_context(|| format!("no pod has the number {ordinal}"))
     }
 
-    /// The same as soon as it is there.
+    /// Waits up to five seconds for the pod with this ordinal to be created.
     pub(crate) async fn pod_soon(&self, ordinal: u32) -> Result<Rc<Pod>> {
         for _ in 0..50 {
             if let Ok(pod) = self.pod(ordinal) {
@@ -136,19 +136,19 @@ impl Cluster {
         self.pod(ordinal)
     }
 
-    /// Waits until everything runs as it should, as `kubectl rollout status` does; how long that took.
+    /// Waits until the desired state is reached, as `kubectl rollout status` does. Returns the time taken.
     pub(crate) async fn settled(&self, patience: Duration) -> Result<Duration> {
         let begun = Instant::now();
         while !self.is_settled() {
             if begun.elapsed() > patience {
-                bail!("the pods are not as they should be after {} s: see the events above", patience.as_secs());
+                bail!("the pods did not reach the desired state in {} s: see the events above", patience.as_secs());
             }
             sleep(LOOK).await;
         }
         Ok(begun.elapsed())
     }
 
-    /// Whether everything runs as it should.
+    /// Whether the pods are in the desired state.
     pub(crate) fn is_settled(&self) -> bool {
         self.wanted().is_reached(&self.seen(), Instant::now())
     }
@@ -157,7 +157,7 @@ impl Cluster {
     pub(crate) fn refresh(&self) -> Result<()> {
         let objects = self.objects.borrow();
         for pod in self.pods.borrow().iter().filter(|pod| !pod.ending.is_cancelled()) {
-            // One that goes by an older revision may name files that are not there any more; it keeps what it has.
+            // A pod of an older revision may refer to files that no longer exist, so its volumes are left unchanged.
             if pod.revision.name == objects.revision.name {
                 self.store.mount(&objects, &pod.revision, &pod.name)?;
             }
@@ -205,7 +205,7 @@ impl Cluster {
         self.connect()
     }
 
-    /// Forgets pods of which nothing is left.
+    /// Removes terminated pods, and deletes their claims if the retention policy requires it.
     fn clear(&self) -> Result<()> {
         let objects = self.objects.borrow();
         let spec = &objects.set.spec;
@@ -234,14 +234,14 @@ impl Cluster {
         let pod = Rc::new(pod);
         let spec = self.spec(&objects, &pod, image, user)?;
         let folder = self.store.dir.join("pods").join(&pod.name);
-        self.journal.say(&pod.name, &format!("made from revision {} at {}", revision.name, pod.address));
+        self.journal.say(&pod.name, &format!("created from revision {} at {}", revision.name, pod.address));
         self.pods.borrow_mut().push(pod.clone());
         let own = self.clone();
         self.tasks.spawn_local(async move { pod.live(spec, folder, &own.journal).await });
         Ok(())
     }
 
-    /// Read each time: images are built while the cluster runs.
+    /// The revision's image. The index is read on each call, because images are built while the cluster runs.
     pub(crate) fn image(&self, revision: &Revision) -> Result<Image> {
         let name = &revision.container().image;
         let text = std::fs::read(self.store.dir.join("images.json")).context("there are no images")?;
@@ -276,7 +276,7 @@ impl Cluster {
         })
     }
 
-    /// The files by which a pod finds names, as the kubelet writes them.
+    /// Writes the pod's `resolv.conf` and `hosts`, as the kubelet does.
     fn resolver(&self, pod: &Pod) -> Result<[Bind; 2]> {
         let folder = self.store.dir.join("pods").join(&pod.name);
         let suffix = services::full_name("").trim_start_matches('.').to_owned();
@@ -291,7 +291,7 @@ impl Cluster {
         Ok([file("resolv.conf", resolv)?, file("hosts", hosts)?])
     }
 
-    /// Deletes a pod; the controller makes it anew if it is still wanted.
+    /// Deletes a pod. The controller recreates it if it is still wanted.
     pub(crate) fn delete(&self, ordinal: u32) -> Result<()> {
         let pod = self.pod(ordinal)?;
         self.journal.say(&pod.name, "deleted");
@@ -299,7 +299,7 @@ impl Cluster {
         Ok(())
     }
 
-    /// All pods, as services see them.
+    /// All pods as service endpoints.
     pub(crate) fn endpoints(&self) -> Vec<Endpoint> {
         let endpoint = |pod: &Rc<Pod>| Endpoint {
             name: pod.name.clone(),
@@ -310,7 +310,7 @@ impl Cluster {
         self.pods.borrow().iter().map(endpoint).collect()
     }
 
-    /// Renews names and addresses of services.
+    /// Updates the DNS records and the routing rules of the services.
     fn connect(&self) -> Result<()> {
         let endpoints = self.endpoints();
         let objects = self.objects.borrow();
@@ -323,7 +323,7 @@ impl Cluster {
         Ok(())
     }
 
-    /// Stops all pods at once and waits for their end, as when the workload is deleted.
+    /// Stops all pods at once and waits until they have terminated, as when the workload is deleted.
     pub(crate) async fn stop(&self) -> Result<()> {
         self.scale(0);
         let grace = Duration::from_secs(self.objects.borrow().revision.pod.termination_grace_period_seconds);
@@ -331,7 +331,7 @@ impl Cluster {
         while !self.pods.borrow().is_empty() {
             if begun.elapsed() > grace + STOP_MARGIN {
                 let left: Vec<String> = self.pods.borrow().iter().map(|pod| pod.name.clone()).collect();
-                bail!("{} did not end in {} s", left.join(", "), begun.elapsed().as_secs());
+                bail!("{} did not terminate in {} s", left.join(", "), begun.elapsed().as_secs());
             }
             sleep(LOOK).await;
         }
@@ -341,7 +341,7 @@ impl Cluster {
     }
 }
 
-/// An autoscaler's least where it is the one that says how many.
+/// The initial replica count: the StatefulSet's, or else the autoscaler's minimum.
 fn first_replicas(objects: &Objects) -> u32 {
     let least = objects.autoscaler.as_ref().map(|scaler| scaler.spec.min_replicas);
     objects.set.spec.replicas.or(least).unwrap_or(1)

@@ -1,6 +1,6 @@
-//! What can be asked of a cluster that runs, and what it answers.
+//! The commands that a running cluster accepts, and their execution.
 //!
-//! Invariant: a command that changes pods answers when they are as they should be, as `kubectl rollout status` does.
+//! Invariant: a command that changes pods returns when the desired state is reached, as `kubectl rollout status` does.
 
 use std::collections::BTreeSet;
 use std::fmt::Write as _;
@@ -15,67 +15,67 @@ use crate::cluster::Cluster;
 use crate::network;
 use crate::objects::Objects;
 
-/// How long pods may take: a rollout of five in production is not done in less.
+/// How long the pods may take to reach the desired state. A rollout of five production pods needs this long.
 const PATIENCE: Duration = Duration::from_secs(900);
-/// Entries of the journal in a status.
+/// The number of journal entries that a status shows.
 const SHOWN: usize = 12;
 
-/// See the module.
+/// A command for a running cluster.
 #[derive(Clone, Debug, Serialize, Deserialize, Subcommand)]
 pub(crate) enum Ask {
-    /// Show pods, services and what happened last.
+    /// Show the pods and the latest events.
     Status,
-    /// Run so many pods, as `kubectl scale` does.
+    /// Set the number of pods, as `kubectl scale` does.
     Scale {
-        /// How many.
+        /// The number of pods.
         replicas: u32,
     },
     /// Replace all pods one after the other, as `kubectl rollout restart` does, or `kubectl set image` with a name.
     Rollout {
-        /// The image that they are to run, by the name under which it was built.
+        /// The name of the image that the pods should run.
         #[arg(long)]
         image: Option<String>,
     },
-    /// Send a pod away as `kubectl drain` does, if the disruption budget lets it go.
+    /// Evict a pod as `kubectl drain` does, if the disruption budget allows it.
     Drain {
-        /// Its number.
+        /// The pod's ordinal.
         pod: u32,
     },
     /// kill -9 the process of a pod.
     Kill {
-        /// Its number.
+        /// The pod's ordinal.
         pod: u32,
     },
     /// Run a program of the image in a pod, as `kubectl exec` does: `exec 0 -- /starling status`.
     Exec {
-        /// Its number.
+        /// The pod's ordinal.
         pod: u32,
         /// The program and its arguments.
         #[arg(last = true, required = true)]
         words: Vec<String>,
     },
-    /// Cut pods off from each other: `partition 0,1 2`. Clients and probes still reach all.
+    /// Partition pods from each other: `partition 0,1 2`. Clients and probes still reach all pods.
     Partition {
-        /// Sides of the cut, each a list of numbers. Whoever is in none is cut off from nobody.
+        /// The sides of the partition, each a list of ordinals. A pod that is on no side stays connected to all.
         #[arg(required = true, num_args = 2..)]
         sides: Vec<String>,
     },
     /// Let all pods reach each other again.
     Heal,
-    /// Stop all pods and forget them; volumes and secrets stay.
+    /// Stop and delete all pods; volumes and secrets are kept.
     Down,
-    /// Take other objects.
+    /// Replace the objects.
     #[command(skip)]
     Apply {
-        /// As JSON.
+        /// The rendered objects as JSON.
         objects: String,
-        /// How many pods, if that is to change.
+        /// The new number of pods, if it should change.
         replicas: Option<u32>,
     },
 }
 
 impl Ask {
-    /// Does it, and says what came of it.
+    /// Executes the command and returns its output.
     pub(crate) async fn answer(self, cluster: &Rc<Cluster>) -> Result<String> {
         match self {
             Ask::Status => return Ok(status(cluster)),
@@ -114,7 +114,7 @@ impl Ask {
             }
         }
         let took = cluster.settled(PATIENCE).await?;
-        Ok(format!("{}\nall as it should be after {:.1} s", status(cluster), took.as_secs_f64()))
+        Ok(format!("{}\ndesired state reached after {:.1} s", status(cluster), took.as_secs_f64()))
     }
 }
 
@@ -124,18 +124,21 @@ fn drain(cluster: &Cluster, ordinal: u32) -> Result<()> {
         let wanted = cluster.replicas() as usize;
         let ready = |pod: &&Rc<crate::pod::Pod>| pod.ready_since.get().is_some() && !pod.ending.is_cancelled();
         let away = wanted.saturating_sub(cluster.pods().iter().filter(ready).count());
-        // `AlwaysAllow`: one that is not ready anyway may always go.
+        // With the `AlwaysAllow` policy, a pod that is not ready can always be evicted.
         if pod.ready_since.get().is_some() && away >= budget.spec.max_unavailable as usize {
-            bail!("the disruption budget lets {} go at a time, and {away} are away", budget.spec.max_unavailable);
+            bail!(
+                "the disruption budget allows {} unavailable pods, and {away} are unavailable",
+                budget.spec.max_unavailable
+            );
         }
     }
     cluster.delete(ordinal)
 }
 
-/// Cuts the sides off from each other, and undoes every earlier cut.
+/// Replaces any earlier partition with one between these sides.
 pub(crate) fn partition(cluster: &Cluster, sides: &[String]) -> Result<String> {
     let side = |text: &String| -> Result<BTreeSet<u32>> {
-        let number = |word: &str| word.trim().parse().with_context(|| format!("`{word}` is no number of a pod"));
+        let number = |word: &str| word.trim().parse().with_context(|| format!("`{word}` is not a pod ordinal"));
         text.split(',').map(number).collect()
     };
     let sides: Vec<BTreeSet<u32>> = sides.iter().map(side).collect::<Result<_>>()?;
@@ -147,11 +150,11 @@ pub(crate) fn partition(cluster: &Cluster, sides: &[String]) -> Result<String> {
             network::cut(&cluster.pod(*pod)?.name, &others)?;
         }
     }
-    cluster.journal.say("localset", &format!("cut off from each other: {sides:?}"));
-    Ok("cut; `heal` undoes it".to_owned())
+    cluster.journal.say("localset", &format!("partitioned: {sides:?}"));
+    Ok("partitioned; `heal` undoes it".to_owned())
 }
 
-/// Undoes every cut.
+/// Removes every partition.
 pub(crate) fn heal(cluster: &Cluster) -> Result<()> {
     cluster.pods().iter().filter(|pod| !pod.over.get()).try_for_each(|pod| network::cut(&pod.name, &[]))
 }

@@ -1,6 +1,6 @@
-//! The process of a pod: the first one in its own name spaces, begun by `nsenter` and `unshare`.
+//! A pod's process, started by `nsenter` and `unshare` as PID 1 of its own Linux namespaces.
 //!
-//! Invariant: the process ends with localset at the latest, whose name space of processes it is in.
+//! Invariant: the process cannot outlive localset, because it runs inside localset's PID namespace.
 
 use std::fs::{self, File};
 use std::path::{Path, PathBuf};
@@ -12,16 +12,16 @@ use tokio::process::{Child, Command};
 
 use crate::sandbox::{Spec, User};
 
-/// See the module.
+/// A running container.
 pub(crate) struct Container {
-    /// `unshare`, which ends as the pod's process does.
+    /// The `unshare` process, which exits when the pod's process does.
     outside: Child,
 }
 
 impl Container {
-    /// Starts it in the network name space `space`; `folder` holds its specification and its log.
+    /// Starts the container in the network namespace `space`. `folder` receives its specification and its log.
     pub(crate) fn start(spec: &Spec, space: &str, folder: &Path) -> Result<Container> {
-        spec.prepare().context("cannot make places to mount at")?;
+        spec.prepare().context("cannot create the mount points")?;
         fs::create_dir_all(folder)?;
         let file = folder.join("spec.json");
         fs::write(&file, serde_json::to_vec(spec)?)?;
@@ -34,12 +34,12 @@ impl Container {
         Ok(Container { outside: command.spawn().context("cannot start `nsenter`")? })
     }
 
-    /// How it ended.
+    /// Waits until the container exits.
     pub(crate) async fn wait(&mut self) -> Result<ExitStatus> {
         Ok(self.outside.wait().await?)
     }
 
-    /// The number by which [`signal`] knows it.
+    /// The process id of `unshare`, which identifies the container to [`signal`].
     pub(crate) fn number(&self) -> Option<u32> {
         self.outside.id()
     }
@@ -51,15 +51,15 @@ fn inner(number: u32) -> Option<Pid> {
     Pid::from_raw(children.split_whitespace().next()?.parse().ok()?)
 }
 
-/// What `/proc` has of the pod's process.
+/// The `/proc` directory of the pod's process.
 pub(crate) fn folder(number: u32) -> Option<PathBuf> {
     Some(Path::new("/proc").join(inner(number)?.as_raw_nonzero().to_string()))
 }
 
-/// Sends a signal to the pod's process; one that has ended already does not hear it.
+/// Sends a signal to the pod's process, unless it has exited.
 pub(crate) fn signal(number: u32, signal: Signal) {
     if let Some(pid) = inner(number) {
-        // It may end at this moment.
+        // This fails only if the process has just exited.
         let _ = kill_process(pid, signal);
     }
 }

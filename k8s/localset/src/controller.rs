@@ -1,7 +1,8 @@
-//! The StatefulSet controller: what to create and to delete, given the manifest and what runs.
+//! The StatefulSet controller: decides which pods to create and delete, given the desired and the observed state.
 //!
-//! Invariants: a pure function; an ordinal is never created while its pod still ends; scaling goes by the management policy,
-//! an update always one pod at a time from the highest ordinal down, each only after those above are available.
+//! Invariants: it is a pure function; an ordinal is never created while its previous pod is terminating; scaling
+//! follows the pod management policy; an update replaces one pod at a time from the highest ordinal down, each only
+//! after those above it are available.
 
 use std::time::Duration;
 
@@ -9,7 +10,7 @@ use tokio::time::Instant;
 
 use crate::api::{Management, Update};
 
-/// What should run.
+/// The desired state of the StatefulSet.
 #[derive(Clone, Debug)]
 pub(crate) struct Wanted {
     pub(crate) replicas: u32,
@@ -19,13 +20,13 @@ pub(crate) struct Wanted {
     pub(crate) partition: u32,
     /// How long a pod must be ready to be available.
     pub(crate) min_ready: Duration,
-    /// What all pods were when the last update was complete.
+    /// The revision of all pods when the last update completed.
     pub(crate) current: String,
-    /// What they are to become.
+    /// The revision to which the pods are updated.
     pub(crate) next: String,
 }
 
-/// A pod that runs, or still ends.
+/// The observed state of a running or terminating pod.
 #[derive(Clone, Debug)]
 pub(crate) struct Seen {
     pub(crate) ordinal: u32,
@@ -34,7 +35,7 @@ pub(crate) struct Seen {
     pub(crate) ending: bool,
 }
 
-/// What to do.
+/// A decision of the controller.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Action {
     Create { ordinal: u32, revision: String },
@@ -42,12 +43,12 @@ pub(crate) enum Action {
 }
 
 impl Wanted {
-    /// Whether this pod counts as there.
+    /// Whether the pod is not terminating and has been ready for `min_ready`.
     pub(crate) fn is_available(&self, pod: &Seen, now: Instant) -> bool {
         !pod.ending && pod.ready_since.is_some_and(|since| now.saturating_duration_since(since) >= self.min_ready)
     }
 
-    /// Whether everything is as it should be, and nothing else runs.
+    /// Whether the pods match the desired state exactly.
     pub(crate) fn is_reached(&self, pods: &[Seen], now: Instant) -> bool {
         let good = |pod: &Seen| {
             let revision = self.revision(pod.ordinal);
@@ -63,7 +64,7 @@ impl Wanted {
     }
 }
 
-/// One look at what runs; looking again after nothing has changed asks for the same.
+/// Computes the next actions. The same state always yields the same actions.
 pub(crate) fn step(wanted: &Wanted, pods: &[Seen], now: Instant) -> Vec<Action> {
     let at = |ordinal: u32| pods.iter().find(|pod| pod.ordinal == ordinal);
     let in_order = wanted.management == Management::OrderedReady;
@@ -97,10 +98,10 @@ pub(crate) fn step(wanted: &Wanted, pods: &[Seen], now: Instant) -> Vec<Action> 
     actions
 }
 
-/// The next pod of a rolling update, if it is its turn.
+/// The next deletion of a rolling update, if one is due.
 fn update<'a>(wanted: &Wanted, at: impl Fn(u32) -> Option<&'a Seen>, now: Instant) -> Option<Action> {
     for ordinal in (wanted.partition..wanted.replicas).rev() {
-        // One that was just asked for is not there yet, and so not available.
+        // A pod that has not been created yet is unavailable, so the update waits.
         let pod = at(ordinal)?;
         if pod.revision != wanted.next && !pod.ending {
             return Some(Action::Delete { ordinal });

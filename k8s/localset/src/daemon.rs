@@ -1,7 +1,8 @@
-//! The process that holds a cluster between commands, and how they reach it.
+//! The background process that runs the cluster between commands, and the client that sends it commands.
 //!
-//! Invariants: it lives in name spaces of its own, so that nothing is left when it ends, however it ends; commands come over a
-//! socket that only root can open, one line each way; clients of the machine come in by the port that was opened outside.
+//! Invariants: the daemon has its own Linux namespaces, so nothing is left behind however it exits; commands arrive on
+//! a Unix socket that only root can open, one line each way; clients on the host connect through a port that was opened
+//! outside the namespaces.
 
 use std::fs::{self, File};
 use std::io::{BufRead as _, BufReader, Write as _};
@@ -24,10 +25,10 @@ use crate::command::Ask;
 use crate::objects::Objects;
 use crate::services::front;
 
-/// How long a cluster may take to listen for commands.
+/// How long the daemon may take to listen for commands.
 const PATIENCE: Duration = Duration::from_secs(20);
 
-/// Begins this program again inside name spaces of its own, in the same folder and with these arguments.
+/// A command that runs this program in new Linux namespaces, with the same directory and these arguments.
 pub(crate) fn inside(dir: &Path, arguments: &[&str]) -> Result<Command> {
     let mut command = Command::new("unshare");
     command.args([
@@ -49,15 +50,15 @@ fn socket(dir: &Path) -> PathBuf {
     dir.join("localset.sock")
 }
 
-/// Starts a cluster that goes on after this process, with clients on this port of the machine.
+/// Starts the daemon, which outlives this process and accepts clients on this host port.
 pub(crate) fn start(dir: &Path, port: u16) -> Result<()> {
     let door =
         TcpListener::bind((Ipv4Addr::LOCALHOST, port)).with_context(|| format!("cannot listen on port {port}"))?;
-    // What is left of one that was killed.
+    // Remove the socket file that a killed daemon may have left.
     let _ = fs::remove_file(socket(dir));
     let log = File::create(dir.join("localset.log"))?;
     let mut serve = inside(dir, &["serve"])?;
-    // A socket stays in the network in which it was opened, wherever the process goes that has it.
+    // A socket stays in the network namespace in which it was opened, so the daemon can accept host connections on it.
     serve.stdin(Stdio::from(OwnedFd::from(door))).stdout(log.try_clone()?).stderr(log).process_group(0);
     let mut child = serve.spawn().context("cannot start `unshare`")?;
     for _ in 0..PATIENCE.as_millis() / 50 {
@@ -65,11 +66,14 @@ pub(crate) fn start(dir: &Path, port: u16) -> Result<()> {
             return Ok(());
         }
         if let Some(status) = child.try_wait()? {
-            bail!("the cluster ended at once ({status}): {}", fs::read_to_string(dir.join("localset.log"))?.trim());
+            bail!(
+                "the cluster exited during startup ({status}): {}",
+                fs::read_to_string(dir.join("localset.log"))?.trim()
+            );
         }
         std::thread::sleep(Duration::from_millis(50));
     }
-    bail!("the cluster does not answer; see {}", dir.join("localset.log").display())
+    bail!("the cluster does not respond; see {}", dir.join("localset.log").display())
 }
 
 /// Whether a cluster runs.
@@ -77,17 +81,17 @@ pub(crate) fn is_up(dir: &Path) -> bool {
     UnixStream::connect(socket(dir)).is_ok()
 }
 
-/// Asks the cluster that runs.
+/// Sends a command to the running cluster and returns its output.
 pub(crate) fn ask(dir: &Path, ask: &Ask) -> Result<String> {
-    let mut stream = UnixStream::connect(socket(dir)).context("no cluster runs here: begin with `up`")?;
+    let mut stream = UnixStream::connect(socket(dir)).context("no cluster runs here: start one with `up`")?;
     stream.write_all(&[serde_json::to_vec(ask)?, b"\n".to_vec()].concat())?;
     let mut line = String::new();
     BufReader::new(stream).read_line(&mut line)?;
-    let answer: Result<String, String> = serde_json::from_str(&line).context("the cluster ended")?;
+    let answer: Result<String, String> = serde_json::from_str(&line).context("the cluster exited without a reply")?;
     answer.map_err(anyhow::Error::msg)
 }
 
-/// Is the cluster, until it is told to go.
+/// Runs the cluster until it receives the `down` command.
 pub(crate) async fn serve(dir: &Path) -> Result<()> {
     let objects = Objects::read(&fs::read_to_string(dir.join("objects.json"))?)?;
     let door = std::io::stdin().as_fd().try_clone_to_owned()?;
@@ -113,7 +117,7 @@ pub(crate) async fn serve(dir: &Path) -> Result<()> {
     }
 }
 
-/// One question and its answer; true if it was the last.
+/// Handles one command. Returns true if it was `down`.
 async fn converse(mut stream: tokio::net::UnixStream, cluster: &Rc<Cluster>) -> Result<bool> {
     let mut line = String::new();
     if tokio::io::BufReader::new(&mut stream).read_line(&mut line).await? == 0 {
@@ -126,7 +130,7 @@ async fn converse(mut stream: tokio::net::UnixStream, cluster: &Rc<Cluster>) -> 
     Ok(last)
 }
 
-/// Passes connections of the machine on to the clients' service, which may be called a load balancer's work.
+/// Forwards connections from the host to the client service, like an external load balancer.
 async fn forward(door: TcpListener, cluster: Rc<Cluster>) -> Result<()> {
     door.set_nonblocking(true)?;
     let (door, tasks) = (tokio::net::TcpListener::from_std(door)?, TaskTracker::new());

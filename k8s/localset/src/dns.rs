@@ -1,7 +1,7 @@
-//! The cluster's name server, as far as pods ask it: addresses of services and of pods.
+//! The cluster's DNS server, which resolves the addresses of services and pods.
 //!
-//! Invariants: answers come from the table as it is now, and are good for [`TTL`] seconds; a name that is not there does not
-//! exist, so that resolvers go on with their search list.
+//! Invariants: responses reflect the current table and are valid for [`TTL`] seconds; an unknown name gets NXDOMAIN, so
+//! that resolvers continue with their search list.
 
 use std::net::Ipv4Addr;
 
@@ -13,28 +13,28 @@ use tokio::net::UdpSocket;
 
 use crate::services::Names;
 
-/// What CoreDNS gives by default.
+/// The default TTL of CoreDNS, in seconds.
 const TTL: u32 = 5;
 
-/// Where pods expect it.
+/// Binds the DNS port on this address.
 pub(crate) async fn open(address: Ipv4Addr) -> Result<UdpSocket> {
-    UdpSocket::bind((address, 53)).await.context("cannot serve names")
+    UdpSocket::bind((address, 53)).await.context("cannot bind the DNS port")
 }
 
-/// Answers for ever; `names` is asked each time.
+/// Serves queries forever. `names` maps each query packet to its response.
 pub(crate) async fn serve(socket: UdpSocket, names: impl Fn(&[u8]) -> Option<Vec<u8>>) {
     let mut question = [0; 1500];
     loop {
         if let Ok((length, from)) = socket.recv_from(&mut question).await
             && let Some(answer) = names(&question[..length])
         {
-            // Whoever does not get it asks again.
+            // The resolver retries if the response is lost.
             let _ = socket.send_to(&answer, from).await;
         }
     }
 }
 
-/// The answer to one question; `None` to what is none.
+/// The response to one query packet; `None` if the packet is malformed.
 pub(crate) fn answer(names: &Names, question: &[u8]) -> Option<Vec<u8>> {
     let question = Message::from_vec(question).ok()?;
     let query = question.queries.first()?;

@@ -1,7 +1,7 @@
-//! Control groups: the memory that a pod may have, enforced by the kernel.
+//! Control groups, through which the kernel enforces a pod's memory limit.
 //!
-//! Invariants: a pod that needs more is killed by the kernel, as on a real machine; the node finds its limit where a container
-//! has it; clusters in different folders share no group.
+//! Invariants: the kernel kills a pod that exceeds its limit; the node finds the limit at the same path as in a
+//! container; clusters in different directories share no group.
 
 use std::fs;
 use std::hash::{DefaultHasher, Hash as _, Hasher as _};
@@ -15,51 +15,51 @@ use crate::sandbox::Bind;
 
 const ROOT: &str = "/sys/fs/cgroup";
 
-/// A group that was made.
+/// The control group of one pod.
 pub(crate) struct Group {
     pub(crate) folder: PathBuf,
-    /// Where a container sees it.
+    /// The path at which the container sees the group.
     seen: PathBuf,
 }
 
 impl Group {
-    /// What the container sees of control groups: its own.
+    /// The mount that shows the container only its own control group.
     pub(crate) fn bind(&self) -> Bind {
         Bind { from: self.folder.clone(), to: self.seen.clone(), read_only: true }
     }
 
-    /// A process that takes all memory of the group, until the kernel kills it.
+    /// A command that allocates memory in the group until the kernel kills it.
     pub(crate) fn filler(&self) -> Command {
         let mut command = Command::new("sh");
-        // A line without an end has to be kept whole.
+        // `tail` buffers the endless line that it reads from `/dev/zero`.
         command.args(["-c", "echo 0 > \"$0\" && exec tail /dev/zero"]).arg(self.folder.join("cgroup.procs"));
         command
     }
 
-    /// How many processes in it the kernel has killed because its memory was full.
+    /// The number of processes in the group that the OOM killer has killed.
     pub(crate) fn kills(&self) -> Result<u64> {
         let read = |file: &str| fs::read_to_string(self.folder.join(file));
-        // Version 1, version 2.
+        // The first file is that of cgroup v1, the second that of v2.
         let text = read("memory.oom_control").or_else(|_| read("memory.events"))?;
         let count = text.lines().find_map(|line| line.strip_prefix("oom_kill ")?.parse().ok());
-        count.context("this kernel does not count what it kills")
+        count.context("this kernel does not count OOM kills")
     }
 
-    /// Takes it away, and with the last one what was made for all; nothing may run in it.
+    /// Removes the group, which must be empty, and the cluster's parent group if this was its last child.
     pub(crate) fn remove(&self) {
-        // One that stays is empty, and used again by the next pod of this name.
+        // Failure is harmless: a leftover group is empty, and the next pod of this name reuses it.
         let _ = fs::remove_dir(&self.folder);
         let _ = self.folder.parent().map(fs::remove_dir);
     }
 }
 
-/// A group with this limit for a pod of the cluster in `cluster`; `None` without a limit.
+/// Creates a group with this memory limit for a pod of the cluster in directory `cluster`; `None` without a limit.
 ///
 /// # Errors
 /// The machine's control groups cannot be written.
 pub(crate) fn limit(cluster: &Path, pod: &str, memory: Option<&str>) -> Result<Option<Group>> {
     let Some(memory) = memory else { return Ok(None) };
-    let memory = bytes(memory).with_context(|| format!("`{memory}` is no amount of memory"))?;
+    let memory = bytes(memory).with_context(|| format!("`{memory}` is not a memory quantity"))?;
     let mut hasher = DefaultHasher::new();
     cluster.hash(&mut hasher);
     let pod = Path::new(&format!("localset-{:08x}", hasher.finish() >> 32)).join(pod);

@@ -1,6 +1,6 @@
-//! One GET, as the kubelet and Prometheus ask.
+//! A minimal HTTP GET, for probes and metrics.
 //!
-//! Invariant: the whole answer is read, at most [`ANSWER_MAX`] bytes of it.
+//! Invariant: the response is read to its end, up to [`ANSWER_MAX`] bytes.
 
 use std::io;
 use std::net::SocketAddr;
@@ -10,13 +10,13 @@ use tokio::net::TcpStream;
 
 const ANSWER_MAX: u64 = 4 << 20;
 
-/// What came back.
+/// An HTTP response.
 pub(crate) struct Answer {
     pub(crate) status: u16,
     pub(crate) body: String,
 }
 
-/// Asks for `path`; has no deadline of its own.
+/// Requests `path`. The caller must apply a timeout.
 pub(crate) async fn get(address: SocketAddr, path: &str) -> io::Result<Answer> {
     let mut tcp = TcpStream::connect(address).await?;
     tcp.write_all(format!("GET {path} HTTP/1.0\r\nHost: {address}\r\n\r\n").as_bytes()).await?;

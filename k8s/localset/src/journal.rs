@@ -1,6 +1,6 @@
-//! What happened to pods, as `kubectl get events` would tell it, and what must never happen.
+//! The log of pod events, like `kubectl get events`, and the list of faults that fail a trial.
 //!
-//! Invariants: every entry is printed as it comes; the newest [`KEPT`] are kept; faults are counted and never forgotten.
+//! Invariants: every entry is printed immediately; the newest [`KEPT`] entries and all faults are retained.
 
 use std::cell::RefCell;
 use std::collections::VecDeque;
@@ -8,10 +8,10 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-/// Entries that are kept to be shown again.
+/// The number of entries that are retained for `status`.
 const KEPT: usize = 200;
 
-/// See the module.
+/// The events and faults of one cluster.
 pub(crate) struct Journal {
     begun: Instant,
     entries: RefCell<VecDeque<String>>,
@@ -19,17 +19,17 @@ pub(crate) struct Journal {
 }
 
 impl Journal {
-    /// An empty one.
+    /// Creates an empty journal.
     pub(crate) fn new() -> Journal {
         Journal { begun: Instant::now(), entries: RefCell::default(), faults: RefCell::default() }
     }
 
-    /// Since the cluster was begun.
+    /// The time since the cluster started.
     pub(crate) fn age(&self) -> Duration {
         self.begun.elapsed()
     }
 
-    /// Something happened to `who`.
+    /// Records an event of the pod or component `who`.
     pub(crate) fn say(&self, who: &str, what: &str) {
         let entry = format!("{:7.1} s  {who}: {what}", self.begun.elapsed().as_secs_f64());
         println!("{entry}");
@@ -40,7 +40,7 @@ impl Journal {
         }
     }
 
-    /// Something happened that no pod should need or do.
+    /// Records an event that must not occur in a correct run.
     pub(crate) fn fault(&self, who: &str, what: &str) {
         self.say(who, &format!("FAULT: {what}"));
         self.faults.borrow_mut().push(format!("{who}: {what}"));
@@ -52,7 +52,7 @@ impl Journal {
         entries.iter().skip(entries.len().saturating_sub(count)).cloned().collect()
     }
 
-    /// Everything that should not have happened.
+    /// All recorded faults.
     pub(crate) fn faults(&self) -> Vec<String> {
         self.faults.borrow().clone()
     }

@@ -1,10 +1,14 @@
-//! `localset`: the rendered manifests, run on one machine as Kubernetes would run them.
+//! `localset` runs the rendered manifests on one machine as Kubernetes would.
 //!
-//! How to read it: `api` and `objects` (what was rendered) → `controller`, `services`, `plan`, `probe` (what Kubernetes makes of
-//! it, without any IO) → `pod`, `container`, `sandbox`, `network`, `volumes`, `groups`, `dns` (how that is done here) → `cluster` (the
-//! loop over it all) → `command`, `daemon` (who asks). `cargo xtask localset` renders, builds and starts this.
+//! Reading order:
+//! - `api` and `objects` parse the manifests.
+//! - `controller`, `services`, `plan` and `probe` implement the decisions of Kubernetes.
+//! - `pod`, `container`, `sandbox`, `network`, `volumes`, `groups` and `dns` carry them out on this machine.
+//! - `cluster` is the reconcile loop, and `command` and `daemon` control it.
 //!
-//! Invariants: what differs from Kubernetes is written in docs/how-to/try-the-manifests.md; exit code 77 where it cannot run.
+//! `cargo xtask localset` renders the manifests, builds the image and starts this program.
+//!
+//! Invariants: the manual lists the differences from Kubernetes; the exit code is 77 if this machine cannot run pods.
 
 mod api;
 mod arena;
@@ -40,14 +44,14 @@ use arena::Crowd;
 use command::Ask;
 use trial::Trial;
 
-/// What test runners take for "skipped".
+/// The exit code that test runners interpret as "skipped".
 const EXIT_SKIPPED: u8 = 77;
 
 /// Runs rendered manifests on this machine.
 #[derive(Parser)]
 #[command(name = "localset")]
 struct Cli {
-    /// Where volumes, secrets and logs are; `objects.json` and `images.json` are expected there.
+    /// The directory for volumes, secrets and logs. It must contain `objects.json` and `images.json`.
     #[arg(long, value_name = "DIR", default_value = ".")]
     dir: PathBuf,
     #[command(subcommand)]
@@ -56,38 +60,38 @@ struct Cli {
 
 #[derive(Subcommand)]
 enum Command {
-    /// Run what was rendered, or take it over into the cluster that runs, as `kubectl apply` does.
+    /// Start the rendered manifests, or apply them to the running cluster as `kubectl apply` does.
     Up {
-        /// Run so many pods instead of what the manifests say.
+        /// Run this many pods instead of the number in the manifests.
         #[arg(long)]
         scale: Option<u32>,
-        /// Where clients connect, on loopback.
+        /// The loopback port to which clients connect.
         #[arg(long, default_value_t = 3000)]
         port: u16,
     },
     #[command(flatten)]
     Ask(Ask),
-    /// Do what operators do, with clients attached, and judge by what those saw.
+    /// Perform operations on a cluster under client load, and check what the clients saw.
     Trial {
-        /// Which; none = all but the short one.
+        /// The trials to run [default: all except `short`].
         names: Vec<Trial>,
         #[command(flatten)]
         crowd: Crowd,
     },
-    /// Say whether pods can be run here.
+    /// Check whether this machine can run pods.
     #[command(hide = true)]
     Check,
-    /// Be a trial.
+    /// Run one trial inside its namespaces.
     #[command(hide = true)]
     Act {
         name: Trial,
         #[command(flatten)]
         crowd: Crowd,
     },
-    /// Be the cluster.
+    /// Run the cluster daemon.
     #[command(hide = true)]
     Serve,
-    /// Be a pod.
+    /// Set up a pod's sandbox and execute its program.
     #[command(hide = true)]
     Sandbox { spec: PathBuf },
 }
@@ -97,7 +101,7 @@ fn main() -> ExitCode {
     if !matches!(command, Command::Sandbox { .. } | Command::Serve | Command::Act { .. })
         && let Some(why) = network::lacking()
     {
-        println!("SKIPPED: {why}; nothing was shown");
+        println!("SKIPPED: {why}; nothing was tested");
         return ExitCode::from(EXIT_SKIPPED);
     }
     match run(&dir, command) {
@@ -112,7 +116,7 @@ fn main() -> ExitCode {
 
 fn run(dir: &Path, command: Command) -> Result<bool> {
     match command {
-        // What is missing was said already.
+        // `main` has already checked the prerequisites.
         Command::Check => Ok(true),
         Command::Sandbox { spec } => sandbox::enter(&spec).map(|never| match never {}),
         Command::Serve => block_on(daemon::serve(dir)),
@@ -135,8 +139,8 @@ fn run(dir: &Path, command: Command) -> Result<bool> {
     }
 }
 
-/// Runs on this thread until it is done, somebody presses Ctrl-C or it is told to go; as the first process of its name space it would
-/// not hear that otherwise.
+/// Runs `work` on this thread until it completes or SIGINT or SIGTERM arrives. As PID 1 of its namespace, the process
+/// would ignore these signals without handlers.
 fn block_on(work: impl Future<Output = Result<()>>) -> Result<bool> {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
     tokio::task::LocalSet::new().block_on(&runtime, async {

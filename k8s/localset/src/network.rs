@@ -1,24 +1,24 @@
-//! A network of its own for each pod, on one bridge with the clients.
+//! The pod network: one network namespace per pod, on a bridge that the clients share.
 //!
-//! Invariants: everything is inside name spaces that end with this process, so nothing is left behind however it ends; a cut
-//! drops packets between pods in silence, and never touches clients or probes.
+//! Invariants: everything is inside namespaces that end with this process, so nothing is left behind however it exits;
+//! a partition silently drops packets between pods and never affects clients or probes.
 
 use std::net::Ipv4Addr;
 use std::process::{Command, Stdio};
 
 use anyhow::{Context as _, Result, bail};
 
-/// Where the machine is: clients, probes, names.
+/// The address of the bridge, from which clients and probes connect and on which DNS is served.
 pub(crate) const HUB: Ipv4Addr = Ipv4Addr::new(10, 77, 0, 1);
 
 /// Programs that are needed, and the Debian packages that have them.
 const PROGRAMS: [(&str, &str); 5] =
     [("ip", "iproute2"), ("nft", "nftables"), ("unshare", "util-linux"), ("nsenter", "util-linux"), ("mount", "mount")];
 
-/// Why pods cannot be run here; `None` if they can.
+/// The reason why this machine cannot run pods; `None` if it can.
 pub(crate) fn lacking() -> Option<String> {
     if !rustix::process::geteuid().is_root() {
-        return Some("pods are made of name spaces, which needs root".to_owned());
+        return Some("creating the pods' namespaces needs root".to_owned());
     }
     let missing = |program: &str| {
         let found = Command::new(program).arg("--version").stdout(Stdio::null()).stderr(Stdio::null()).status();
@@ -27,7 +27,7 @@ pub(crate) fn lacking() -> Option<String> {
     if let Some((program, package)) = PROGRAMS.into_iter().find(|(program, _)| missing(program)) {
         return Some(format!("`{program}` is not installed (Debian: {package})"));
     }
-    // A kernel may know less than its programs.
+    // The kernel may lack features that the installed programs support.
     let nat = "add table ip probe; add chain ip probe c { type nat hook output priority 0; }";
     let mut trial = Command::new("unshare");
     trial.args(["--net", "--mount", "--pid", "--uts", "--ipc", "--fork", "--", "sh", "-c"]);
@@ -35,28 +35,28 @@ pub(crate) fn lacking() -> Option<String> {
     match trial.stdin(Stdio::null()).output() {
         Ok(output) if output.status.success() => None,
         Ok(output) => Some(format!(
-            "this kernel or its limits allow no name spaces, bridges or address translation: {}",
+            "this kernel or its limits allow no namespaces, bridges or address translation: {}",
             String::from_utf8_lossy(&output.stderr).trim()
         )),
         Err(error) => Some(format!("cannot start `unshare`: {error}")),
     }
 }
 
-/// Makes the bridge. Only in a network name space of this process.
+/// Creates the bridge. This process must be in its own network namespace.
 pub(crate) fn create() -> Result<()> {
     std::fs::create_dir_all("/run/netns")?;
-    // Names of name spaces are files; a folder of our own keeps them from anybody else's.
+    // Named namespaces are files. A private mount keeps ours apart from those of other programs.
     run("mount", &["-t", "tmpfs", "tmpfs", "/run/netns"])?;
     run("ip", &["link", "set", "lo", "up"])?;
     run("ip", &["link", "add", "hub", "type", "bridge"])?;
     run("ip", &["addr", "add", &format!("{HUB}/16"), "dev", "hub"])?;
     run("ip", &["link", "set", "hub", "up"])?;
-    // Addresses of services are nowhere: packets to them only have to get as far as the rules.
+    // Service addresses belong to no interface. The route only lets packets reach the NAT rules.
     run("ip", &["route", "add", "10.78.0.0/16", "dev", "hub"])?;
     std::fs::write("/proc/sys/net/ipv4/ip_forward", "1").context("cannot forward packets")
 }
 
-/// The address of the `number`th pod that was ever made; a pod that comes again has another one.
+/// The address of the `number`th pod that was created. A recreated pod gets a new address.
 pub(crate) fn pod_address(number: u32) -> Ipv4Addr {
     Ipv4Addr::from(u32::from(HUB) + 256 + number)
 }
@@ -66,9 +66,9 @@ pub(crate) fn service_address(index: usize) -> Ipv4Addr {
     Ipv4Addr::new(10, 78, 0, u8::try_from(index + 1).unwrap_or(u8::MAX))
 }
 
-/// A name space called `space` with this address.
+/// Creates a network namespace called `space` with this address.
 pub(crate) fn add(space: &str, address: Ipv4Addr) -> Result<()> {
-    // Names of interfaces are short; the address is as good.
+    // Interface names have a length limit, so the name is derived from the address instead of the pod name.
     let port = format!("v{:x}", u32::from(address));
     run("ip", &["netns", "add", space])?;
     run("ip", &["link", "add", &port, "type", "veth", "peer", "name", "eth0", "netns", space])?;
@@ -79,12 +79,12 @@ pub(crate) fn add(space: &str, address: Ipv4Addr) -> Result<()> {
     run("ip", &["-n", space, "route", "add", "default", "via", &HUB.to_string()])
 }
 
-/// Takes it away.
+/// Deletes a pod's network namespace.
 pub(crate) fn remove(space: &str) -> Result<()> {
     run("ip", &["netns", "del", space])
 }
 
-/// Drops everything between this pod and those at these addresses, both ways; nobody = nothing.
+/// Drops all packets between this pod and these addresses, in both directions. An empty list removes the partition.
 pub(crate) fn cut(space: &str, from: &[Ipv4Addr]) -> Result<()> {
     let inside = |arguments: &[&str]| run("ip", &[&["netns", "exec", space, "nft"], arguments].concat());
     inside(&["flush ruleset"])?;
@@ -98,7 +98,7 @@ pub(crate) fn cut(space: &str, from: &[Ipv4Addr]) -> Result<()> {
     )])
 }
 
-/// Replaces the rules by which services are reached.
+/// Replaces the nftables rules that route service addresses to pods.
 pub(crate) fn set_rules(rules: &str) -> Result<()> {
     run("nft", &[rules])
 }

@@ -1,7 +1,7 @@
-//! Everything that one `kubectl kustomize` rendered, read once and agreed with itself.
+//! The parsed and validated objects of one `kubectl kustomize` output.
 //!
-//! Invariants: what localset cannot do as Kubernetes would is refused with its name; a change of the pods' template makes a
-//! new revision, the same template always the same one.
+//! Invariants: anything that localset cannot run as Kubernetes would is rejected by name; the revision's name is a
+//! function of the pod template alone.
 
 use std::collections::BTreeMap;
 use std::hash::{DefaultHasher, Hash as _, Hasher as _};
@@ -13,14 +13,14 @@ use serde_json::Value;
 
 use crate::api::{Autoscaler, Budget, Container, PodSpec, Port, Service, StatefulSet};
 
-/// Kinds that make nothing run: what they say is for a cluster.
+/// Kinds that localset accepts but ignores, because they need a real cluster.
 const NOT_RUN: [&str; 4] = ["NetworkPolicy", "PodMonitor", "PrometheusRule", "Namespace"];
 
-/// See the module.
+/// The objects that describe one workload.
 #[derive(Clone, Debug)]
 pub(crate) struct Objects {
     pub(crate) set: StatefulSet,
-    /// What pods are made from now on.
+    /// The revision from which new pods are created.
     pub(crate) revision: Rc<Revision>,
     pub(crate) services: Vec<Service>,
     /// Files of each ConfigMap, by its name.
@@ -32,7 +32,7 @@ pub(crate) struct Objects {
     rendered: Vec<Value>,
 }
 
-/// A template of pods; two that differ have different names.
+/// A version of the pod template. Different templates have different names.
 #[derive(Debug)]
 pub(crate) struct Revision {
     pub(crate) name: String,
@@ -59,12 +59,12 @@ impl Revision {
 }
 
 impl Objects {
-    /// Reads a list of objects as JSON.
+    /// Parses a JSON list of objects.
     ///
     /// # Errors
-    /// Something that localset does not know, by its name.
+    /// An object or field is not supported. The error names it.
     pub(crate) fn read(json: &str) -> Result<Objects> {
-        Objects::of(serde_json::from_str(json).context("the rendered objects are no JSON list")?)
+        Objects::of(serde_json::from_str(json).context("the rendered objects are not a JSON list")?)
     }
 
     fn of(rendered: Vec<Value>) -> Result<Objects> {
@@ -95,7 +95,8 @@ impl Objects {
         Ok(Objects { rendered, ..objects })
     }
 
-    /// The same with another image, or only with another template, as `kubectl set image` and `kubectl rollout restart` do.
+    /// A copy with another image, like `kubectl set image`, or else with a new restart annotation, like `kubectl
+    /// rollout restart`.
     ///
     /// # Errors
     /// See [`Objects::read`].
@@ -111,7 +112,7 @@ impl Objects {
         Objects::of(rendered)
     }
 
-    /// The same with another content of its ConfigMaps, as `kubectl edit` leaves them: the name stays, so that no pod is replaced.
+    /// A copy with edited ConfigMap files, like `kubectl edit`. The ConfigMaps keep their names, so no pod is replaced.
     ///
     /// # Errors
     /// See [`Objects::read`].
@@ -136,7 +137,7 @@ fn revision(set: &Value) -> Result<Revision> {
         bail!("localset runs only containers with `readOnlyRootFilesystem: true`");
     }
     if pod.enable_service_links {
-        bail!("localset sets no variables for services: say `enableServiceLinks: false`");
+        bail!("localset sets no variables for services: set `enableServiceLinks: false`");
     }
     Ok(Revision { name: format!("{:08x}", hasher.finish() >> 32), pod })
 }
@@ -153,7 +154,7 @@ fn shown(object: &Value) -> String {
     format!("{} {}", object["kind"].as_str().unwrap_or("(no kind)"), name(object))
 }
 
-/// Bytes of a quantity such as `384Mi`; `None` if it is none.
+/// The bytes of a quantity such as `384Mi`; `None` if it is malformed.
 pub(crate) fn bytes(quantity: &str) -> Option<u64> {
     let digits = quantity.trim_end_matches(|c: char| c.is_ascii_alphabetic());
     let factor: u64 = match &quantity[digits.len()..] {
@@ -174,7 +175,7 @@ pub(crate) mod tests {
     use super::*;
     use serde_json::json;
 
-    /// A workload as small as localset takes it.
+    /// The smallest workload that localset accepts.
     pub(crate) fn rendered() -> Vec<Value> {
         let probe = json!({"httpGet": {"path": "/readyz", "port": "admin"}});
         let container = json!({
@@ -202,7 +203,7 @@ pub(crate) mod tests {
         ]
     }
 
-    /// The same, read.
+    /// The parsed form of `rendered`.
     pub(crate) fn objects() -> Objects {
         Objects::of(rendered()).unwrap()
     }

@@ -1,6 +1,8 @@
-//! What a pod's process starts with, as the kubelet and the container runtime would make it from template and image.
+//! Derives a pod's environment, command and user from its template and image, as the kubelet and the container runtime
+//! do.
 //!
-//! Invariant: pure functions; `$(NAME)` stands for a variable that was set before, and stays as it is if there is none.
+//! Invariants: these are pure functions; `$(NAME)` expands to a variable that was set earlier, and is left unchanged if
+//! there is none.
 
 use std::collections::BTreeMap;
 use std::net::Ipv4Addr;
@@ -13,7 +15,7 @@ use crate::api::Container;
 use crate::objects::Revision;
 use crate::sandbox::User;
 
-/// The namespace of everything.
+/// The Kubernetes namespace of all objects.
 pub(crate) const NAMESPACE: &str = "default";
 
 /// An image that was built, and where its files are.
@@ -21,13 +23,13 @@ pub(crate) const NAMESPACE: &str = "default";
 pub(crate) struct Image {
     pub(crate) root: PathBuf,
     pub(crate) config: ImageConfig,
-    /// The size of its program.
+    /// The size of the server binary.
     pub(crate) bytes: u64,
-    /// The program needs nothing beside it.
+    /// Whether the server binary is statically linked.
     pub(crate) is_static: bool,
 }
 
-/// See the image specification of the OCI.
+/// The `config` object of the OCI image specification.
 #[derive(Clone, Debug, Default, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
 pub(crate) struct ImageConfig {
@@ -37,14 +39,14 @@ pub(crate) struct ImageConfig {
     cmd: Vec<String>,
 }
 
-/// Who the pod is.
+/// The pod's name and address, for the downward API.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Identity<'a> {
     pub(crate) name: &'a str,
     pub(crate) address: Ipv4Addr,
 }
 
-/// Variables in the order in which they are set; a later one of the same name wins.
+/// The container's environment variables. A later definition overrides an earlier one of the same name.
 pub(crate) fn environment(
     container: &Container,
     image: &ImageConfig,
@@ -69,8 +71,8 @@ pub(crate) fn environment(
     Ok(set.into_iter().collect())
 }
 
-/// The program and its arguments: the manifest's `command` takes the place of the image's entry point and arguments, its `args`
-/// only that of the arguments.
+/// The program and its arguments. The manifest's `command` replaces the image's entry point and arguments; its `args`
+/// replace only the arguments.
 pub(crate) fn command(container: &Container, image: &ImageConfig, set: &[(String, String)]) -> Vec<String> {
     let set = set.iter().cloned().collect();
     let program = container.command.as_ref().unwrap_or(&image.entrypoint);
@@ -79,12 +81,12 @@ pub(crate) fn command(container: &Container, image: &ImageConfig, set: &[(String
     program.iter().chain(arguments).map(|word| expand(word, &set)).collect()
 }
 
-/// Whom the process runs as: the manifest's user, else the image's.
+/// The user of the process: the manifest's, or else the image's.
 pub(crate) fn user(revision: &Revision, image: &ImageConfig) -> Result<User> {
     let security = &revision.pod.security_context;
     let (uid, gid) = image.user.split_once(':').unwrap_or((&image.user, "0"));
     let number = |text: &str| if text.is_empty() { Some(0) } else { text.parse().ok() };
-    let of_image = || number(uid).with_context(|| format!("the image's user `{uid}` is no number"));
+    let of_image = || number(uid).with_context(|| format!("the image's user `{uid}` is not numeric"));
     let uid = security.run_as_user.map_or_else(of_image, Ok)?;
     if uid == 0 && security.run_as_non_root {
         bail!("the container would run as root, which `runAsNonRoot` forbids");

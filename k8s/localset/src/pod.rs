@@ -1,7 +1,7 @@
-//! The life of one pod: started, probed, restarted when it ends or hangs, and stopped as the kubelet stops it.
+//! The lifecycle of one pod: it is started, probed, restarted when it exits or hangs, and stopped as the kubelet does.
 //!
-//! Invariants: a pod keeps its address over restarts and never gets it back when it is made anew; the grace period covers
-//! `preStop` and SIGTERM together; a SIGKILL that was needed, and an end with anything but 0 on SIGTERM, are faults.
+//! Invariants: a pod keeps its address across restarts and gets a new one when it is recreated; the grace period covers
+//! `preStop` and SIGTERM together; a needed SIGKILL and a non-zero exit after SIGTERM are faults.
 
 use std::cell::Cell;
 use std::net::{Ipv4Addr, SocketAddr};
@@ -25,42 +25,42 @@ use crate::objects::Revision;
 use crate::probe::Probes;
 use crate::sandbox::{Spec, User};
 
-/// What the kubelet waits before it restarts a container for the second time; twice as long each time.
+/// The kubelet's delay before a container's second restart. It doubles with each further restart.
 const BACK_OFF: Duration = Duration::from_secs(10);
 const BACK_OFF_MAX: Duration = Duration::from_secs(300);
-/// A container that ran so long begins anew with its back-off.
+/// The back-off is reset after a container has run for this long.
 const STEADY: Duration = Duration::from_secs(600);
-/// What a process has after SIGTERM even if `preStop` took the whole grace period.
+/// The time that a process gets after SIGTERM even if `preStop` used the whole grace period.
 const LEAST_GRACE: Duration = Duration::from_secs(2);
-/// How long it may take to answer Prometheus.
+/// The timeout of a request to the admin port.
 const ANSWER_PATIENCE: Duration = Duration::from_secs(5);
-/// Where Prometheus asks.
+/// The name of the container port that serves metrics.
 const ADMIN: &str = "admin";
 
-/// See the module.
+/// A pod with one container.
 pub(crate) struct Pod {
     pub(crate) name: String,
     pub(crate) ordinal: u32,
     pub(crate) revision: Rc<Revision>,
     pub(crate) address: Ipv4Addr,
-    /// Whom its process runs as.
+    /// The user of its process.
     user: User,
-    /// What bounds its memory.
+    /// The control group that limits its memory.
     pub(crate) group: Option<Group>,
     pub(crate) created: Instant,
     pub(crate) ready_since: Cell<Option<Instant>>,
     pub(crate) restarts: Cell<u32>,
-    /// From the moment it is deleted.
+    /// Cancelled when the pod is deleted.
     pub(crate) ending: CancellationToken,
-    /// Nothing of it is left but its volumes.
+    /// Whether the pod has terminated and only its volumes remain.
     pub(crate) over: Cell<bool>,
-    /// The process that runs, see [`container::signal`].
+    /// The id of the running container, for [`container::signal`].
     process: Cell<Option<u32>>,
-    /// Somebody made the process end, so that its end is no fault.
+    /// Whether a trial or command killed the process on purpose, so that its exit is not a fault.
     struck: Cell<bool>,
 }
 
-/// Why a container does not go on.
+/// The reason why a container stops running.
 enum Halt {
     Ended(ExitStatus),
     Unhealthy(String),
@@ -68,7 +68,7 @@ enum Halt {
 }
 
 impl Pod {
-    /// A pod that [`Pod::live`] brings to life.
+    /// Creates a pod. [`Pod::live`] runs it.
     pub(crate) fn new(
         name: String,
         ordinal: u32,
@@ -94,7 +94,7 @@ impl Pod {
         }
     }
 
-    /// Sends SIGKILL to its process, as a fault of the machine would.
+    /// Sends SIGKILL to the pod's process to simulate a crash.
     pub(crate) fn strike(&self) {
         self.expect_end();
         if let Some(process) = self.process.get() {
@@ -102,17 +102,17 @@ impl Pod {
         }
     }
 
-    /// Somebody makes its process end: that is no fault of its own.
+    /// Marks the next exit of the process as intended, so that it is not a fault.
     pub(crate) fn expect_end(&self) {
         self.struck.set(true);
     }
 
-    /// What `/proc` has of its process.
+    /// The `/proc` directory of the pod's process.
     pub(crate) fn folder(&self) -> Result<PathBuf> {
         self.process.get().and_then(container::folder).with_context(|| format!("{} does not run", self.name))
     }
 
-    /// Asks its admin port, as Prometheus does; `None` if it does not answer.
+    /// Sends a GET to the pod's admin port; `None` if there is no response.
     pub(crate) async fn get(&self, path: &str) -> Option<Answer> {
         let port = self.revision.port(&Port::Name(ADMIN.to_owned()))?;
         timeout(ANSWER_PATIENCE, http::get(SocketAddr::from((self.address, port)), path)).await.ok()?.ok()
@@ -124,7 +124,7 @@ impl Pod {
         container::exec(process, &self.user, words).await
     }
 
-    /// Runs until the pod is deleted and its process has ended. `folder` is for what localset knows of it.
+    /// Runs the pod until it is deleted and its process has exited. `folder` receives its specification and log.
     pub(crate) async fn live(&self, spec: Spec, folder: PathBuf, journal: &Journal) {
         if let Err(error) = self.run(&spec, &folder, journal).await {
             journal.fault(&self.name, &format!("{error:#}"));
@@ -149,12 +149,14 @@ impl Pod {
             match halt {
                 Halt::Deleted => return self.stop(&mut container, journal).await,
                 Halt::Unhealthy(why) => {
-                    journal.fault(&self.name, &format!("{why}, so that it is restarted"));
+                    journal.fault(&self.name, &format!("{why}; restarting the container"));
                     self.stop(&mut container, journal).await?;
                 }
-                Halt::Ended(status) if self.struck.take() => journal.say(&self.name, &format!("struck down: {status}")),
+                Halt::Ended(status) if self.struck.take() => {
+                    journal.say(&self.name, &format!("killed on purpose: {status}"))
+                }
                 Halt::Ended(status) => {
-                    journal.fault(&self.name, &format!("ended by itself: {status}; {}", tail(folder)));
+                    journal.fault(&self.name, &format!("exited unexpectedly: {status}; {}", tail(folder)));
                 }
             }
             self.process.set(None);
@@ -163,7 +165,7 @@ impl Pod {
             if begun.elapsed() >= STEADY {
                 pause = BACK_OFF;
             } else if restarts > 1 {
-                journal.say(&self.name, &format!("is started again in {} s", pause.as_secs()));
+                journal.say(&self.name, &format!("restarting in {} s", pause.as_secs()));
                 tokio::select! {
                     () = sleep(pause) => {}
                     () = self.ending.cancelled() => return Ok(()),
@@ -178,7 +180,7 @@ impl Pod {
         let ready = |ready: bool| {
             self.ready_since.set(ready.then(Instant::now));
             let after = self.created.elapsed().as_secs_f64();
-            let what = if ready { format!("ready, {after:.1} s after it was made") } else { "not ready".to_owned() };
+            let what = if ready { format!("ready {after:.1} s after its creation") } else { "not ready".to_owned() };
             journal.say(&self.name, &what);
         };
         tokio::select! {
@@ -189,14 +191,14 @@ impl Pod {
         }
     }
 
-    /// `preStop`, SIGTERM, patience, and SIGKILL if it comes to that.
+    /// Stops the container: runs `preStop`, sends SIGTERM, and sends SIGKILL if the grace period expires.
     async fn stop(&self, container: &mut Container, journal: &Journal) -> Result<()> {
         let (begun, pod) = (Instant::now(), &self.revision.pod);
         let deadline = begun + Duration::from_secs(pod.termination_grace_period_seconds);
         if let Some(pre_stop) = &self.revision.container().lifecycle.pre_stop {
             let until = deadline.min(begun + Duration::from_secs(pre_stop.sleep.seconds));
             if let Ok(status) = timeout_at(until, container.wait()).await {
-                journal.fault(&self.name, &format!("ended before it was asked to: {}", status?));
+                journal.fault(&self.name, &format!("exited before SIGTERM: {}", status?));
                 return Ok(());
             }
         }
@@ -207,9 +209,9 @@ impl Pod {
                 let status = status?;
                 let took = format!("{:.1} s after SIGTERM: {status}", term.elapsed().as_secs_f64());
                 if status.success() {
-                    journal.say(&self.name, &format!("ended {took}"));
+                    journal.say(&self.name, &format!("exited {took}"));
                 } else {
-                    journal.fault(&self.name, &format!("ended badly {took}"));
+                    journal.fault(&self.name, &format!("exited with an error {took}"));
                 }
             }
             Err(_) => {
@@ -223,7 +225,7 @@ impl Pod {
     }
 }
 
-/// The end of what a process said.
+/// The last lines of the container's log.
 fn tail(folder: &Path) -> String {
     let log = std::fs::read_to_string(folder.join("log")).unwrap_or_default();
     let lines: Vec<&str> = log.lines().rev().take(3).collect();

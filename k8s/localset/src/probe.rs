@@ -1,7 +1,7 @@
-//! Probes: how often a container is asked, and what its answers make of it.
+//! Runs a container's startup, readiness and liveness probes.
 //!
-//! Invariants: a state changes only after as many answers in a row as the manifest says; readiness and liveness are asked
-//! only once the startup probe has passed.
+//! Invariants: a state changes only after the manifest's threshold of consecutive results; the readiness and liveness
+//! probes start only after the startup probe has passed.
 
 use std::net::{Ipv4Addr, SocketAddr};
 use std::time::Duration;
@@ -12,7 +12,7 @@ use crate::api::Probe;
 use crate::http;
 use crate::objects::Revision;
 
-/// Answers in a row, and what they came to.
+/// The state of one probe, and the count of consecutive results that contradict it.
 #[derive(Debug)]
 pub(crate) struct Gauge {
     good: bool,
@@ -22,12 +22,12 @@ pub(crate) struct Gauge {
 }
 
 impl Gauge {
-    /// A probe whose state is not known counts as `good` says.
+    /// Creates a probe state that starts as `good`.
     fn new(probe: &Probe, good: bool) -> Gauge {
         Gauge { good, against: 0, failures_max: probe.failure_threshold, successes_min: probe.success_threshold }
     }
 
-    /// An answer came; what the probe says now, if that has changed.
+    /// Records a result. Returns the new state if it changed.
     fn handle(&mut self, passed: bool) -> Option<bool> {
         if passed == self.good {
             self.against = 0;
@@ -43,18 +43,18 @@ impl Gauge {
     }
 }
 
-/// What a container has to say of itself, by its probes.
+/// The probes of one container.
 pub(crate) struct Probes<'a> {
     pub(crate) revision: &'a Revision,
     pub(crate) address: Ipv4Addr,
 }
 
 impl Probes<'_> {
-    /// Asks until the container has to be restarted, and says why; tells `ready` each change of readiness.
+    /// Probes until the container must be restarted, and returns the reason. Calls `ready` on each change of readiness.
     pub(crate) async fn watch(&self, ready: impl Fn(bool)) -> String {
         let container = self.revision.container();
         if let Some(probe) = &container.startup_probe {
-            // A startup probe that fails for good is one that never passed.
+            // The startup probe ends at its first success, or when the failure threshold is reached.
             let mut failures = Gauge::new(probe, true);
             let started = self.ask(probe, |passed| if passed { Some(true) } else { failures.handle(false) }).await;
             if !started {
@@ -85,7 +85,7 @@ impl Probes<'_> {
         }
     }
 
-    /// Asks at the probe's pace until `judge` has an answer.
+    /// Probes at the configured period until `decide` returns a verdict.
     async fn ask(&self, probe: &Probe, mut judge: impl FnMut(bool) -> Option<bool>) -> bool {
         let first = Instant::now() + Duration::from_secs(probe.initial_delay_seconds);
         let mut turn = interval_at(first, Duration::from_secs(probe.period_seconds.max(1)));

@@ -1,7 +1,7 @@
-//! A pod's own view of the machine, made from inside: its files, its name, its user, and then its program.
+//! Sets up a pod's sandbox from the inside (mounts, hostname and user), then executes its program.
 //!
-//! Invariants: runs in a process with one thread, in name spaces that `unshare` has just made; nothing of the machine's files
-//! is reachable afterwards but what [`Spec::mounts`] names; no capability is left, and none can be won back.
+//! Invariants: it runs in a single-threaded process, in namespaces that `unshare` has just created; afterwards only the
+//! host files in [`Spec::mounts`] are reachable; all capabilities are dropped and cannot be regained.
 
 use std::ffi::OsStr;
 use std::fs;
@@ -20,15 +20,15 @@ use rustix::thread::{
 };
 use serde::{Deserialize, Serialize};
 
-/// What a runtime puts into `/dev` of a container, as far as a server needs it.
+/// The device nodes in the container's `/dev` that a server needs.
 const DEVICES: [&str; 5] = ["null", "zero", "full", "random", "urandom"];
-/// Linux knows 41 capabilities; bits beyond those are refused, which does no harm.
+/// The number of capability bits to drop. Linux defines 41; dropping a higher bit fails harmlessly.
 const CAPABILITIES: u32 = 64;
 
-/// What to make.
+/// The specification of a sandbox.
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) struct Spec {
-    /// The image's files; never written to.
+    /// The image's root file system, mounted read-only.
     pub(crate) root: PathBuf,
     pub(crate) mounts: Vec<Bind>,
     pub(crate) hostname: String,
@@ -40,16 +40,16 @@ pub(crate) struct Spec {
     pub(crate) group: Option<PathBuf>,
 }
 
-/// A file or folder of the machine inside the pod.
+/// A bind mount of a host file or folder into the pod.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Bind {
     pub(crate) from: PathBuf,
-    /// Absolute, as the pod sees it.
+    /// The absolute path inside the pod.
     pub(crate) to: PathBuf,
     pub(crate) read_only: bool,
 }
 
-/// By numbers, since an image has no names.
+/// A user and its groups as numeric ids, because the image has no user database.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct User {
     pub(crate) uid: u32,
@@ -58,7 +58,7 @@ pub(crate) struct User {
 }
 
 impl Spec {
-    /// Makes the places in the image's files where something is mounted, as a runtime does in a container's own layer.
+    /// Creates the mount points in the image's root, as a runtime does in a container's writable layer.
     pub(crate) fn prepare(&self) -> Result<()> {
         for folder in ["proc", "dev"] {
             fs::create_dir_all(self.root.join(folder))?;
@@ -76,16 +76,16 @@ impl Spec {
     }
 }
 
-/// Becomes the pod's program; returns only with an error.
+/// Sets up the sandbox and executes the pod's program. Returns only on error.
 pub(crate) fn enter(file: &Path) -> Result<std::convert::Infallible> {
-    let spec: Spec = serde_json::from_slice(&fs::read(file)?).context("the pod's specification")?;
+    let spec: Spec = serde_json::from_slice(&fs::read(file)?).context("cannot parse the pod's specification")?;
     if let Some(group) = &spec.group {
-        // 0 is whoever writes it, whatever number it has outside.
+        // Writing 0 moves the writing process, whatever its id outside the namespace is.
         fs::write(group.join("cgroup.procs"), "0").context("cannot join the control group")?;
     }
     rustix::system::sethostname(spec.hostname.as_bytes())?;
-    files(&spec).context("cannot make the pod's files")?;
-    drop_privileges(&spec.user).context("cannot give up privileges")?;
+    files(&spec).context("cannot set up the pod's mounts")?;
+    drop_privileges(&spec.user).context("cannot drop privileges")?;
     let (program, arguments) = spec.command.split_first().context("neither image nor manifest names a program")?;
     let mut command = Command::new(program);
     command.args(arguments).env_clear().envs(spec.environment);
@@ -106,7 +106,7 @@ fn files(spec: &Spec) -> Result<()> {
     for Bind { from, to, read_only } in &spec.mounts {
         bind(from, &inside(&spec.root, to), *read_only).with_context(|| format!("cannot mount {}", to.display()))?;
     }
-    // The old root ends up on top of the new one, and is taken away.
+    // `pivot_root(".", ".")` stacks the old root on the new one, and `unmount` then detaches it.
     chdir(&spec.root)?;
     pivot_root(".", ".")?;
     unmount(".", UnmountFlags::DETACH)?;
@@ -128,7 +128,7 @@ fn inside(root: &Path, path: &Path) -> PathBuf {
 
 fn drop_privileges(user: &User) -> rustix::io::Result<()> {
     for bit in 0..CAPABILITIES {
-        // What this kernel does not know cannot be had either.
+        // This fails only for capabilities that the kernel does not define.
         let _ = remove_capability_from_bounding_set(CapabilitySet::from_bits_retain(1 << bit));
     }
     let groups: Vec<Gid> = user.groups.iter().map(|group| Gid::from_raw(*group)).collect();

@@ -1,7 +1,7 @@
-//! The loop around `autoscaler`: reads the metric from every pod and scales.
+//! The autoscaler loop: reads the metric from every pod and applies the decision of `autoscaler`.
 //!
-//! Invariants: figures are what the pods tell Prometheus, added up for each pod as `prometheus-adapter.yaml` has it; nothing is done
-//! where no autoscaler was rendered.
+//! Invariants: values come from the pods' `/metrics`, summed per pod as in `prometheus-adapter.yaml`; the loop does
+//! nothing if no autoscaler was rendered.
 
 use std::collections::BTreeMap;
 use std::rc::Rc;
@@ -14,10 +14,10 @@ use crate::autoscaler::{Memory, sum, wish};
 use crate::cluster::Cluster;
 use crate::objects::bytes;
 
-/// How often Kubernetes looks by default.
+/// The default sync period of the Kubernetes autoscaler.
 const LOOK: Duration = Duration::from_secs(15);
 
-/// Scales for ever.
+/// Runs the autoscaler loop forever.
 pub(crate) async fn run(cluster: Rc<Cluster>) {
     let mut memory = Memory::default();
     loop {
@@ -32,7 +32,7 @@ async fn look(cluster: &Cluster, memory: &mut Memory) -> Result<()> {
     let objects = cluster.objects();
     let Some(scaler) = &objects.autoscaler else { return Ok(()) };
     let replicas = cluster.replicas();
-    // Whoever scaled to none meant it.
+    // As in Kubernetes, scaling to zero disables the autoscaler.
     if replicas == 0 {
         return Ok(());
     }
@@ -43,12 +43,14 @@ async fn look(cluster: &Cluster, memory: &mut Memory) -> Result<()> {
         let values: Vec<f64> = read(cluster, name).await.into_values().collect();
         let wish = wish(replicas, &values, target);
         let total: f64 = values.iter().sum();
-        let said =
-            format!("{total} {name} on {} of {replicas} pods, {target} each are wanted: {wish} pods", values.len());
+        let said = format!(
+            "{total} {name} on {} of {replicas} pods, target {target} each: {wish} pods recommended",
+            values.len()
+        );
         cluster.journal.say("autoscaler", &said);
         wanted = wanted.max(wish);
     }
-    // Whoever scaled meanwhile meant that too, and what was read is of other pods.
+    // A manual change during the reads takes precedence, and the values describe another set of pods.
     if cluster.replicas() != replicas {
         return Ok(());
     }
@@ -56,7 +58,7 @@ async fn look(cluster: &Cluster, memory: &mut Memory) -> Result<()> {
     Ok(())
 }
 
-/// One figure of each pod that answers, by its number; those that end are not asked.
+/// A metric's value on each pod that replies, by ordinal. Terminating pods are skipped.
 pub(crate) async fn read(cluster: &Cluster, metric: &str) -> BTreeMap<u32, f64> {
     let mut values = BTreeMap::new();
     for pod in cluster.pods().iter().filter(|pod| !pod.ending.is_cancelled()) {

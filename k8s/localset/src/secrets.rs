@@ -1,7 +1,7 @@
-//! Secrets are in no manifest: localset makes those that are missing, as an operator would by hand.
+//! Generates the Secrets that the manifests refer to but do not contain, as an operator would by hand.
 //!
-//! Invariants: a Secret that is there is never touched; which files one must have is read from the paths that the node's
-//! configuration and environment name.
+//! Invariants: an existing Secret is never modified; a Secret's files are derived from the paths in the node's
+//! configuration and environment.
 
 use std::collections::BTreeSet;
 use std::fs::{self, File};
@@ -14,7 +14,7 @@ use crate::objects::Objects;
 use crate::services::front;
 use crate::volumes::Store;
 
-/// Makes what is missing; the names of what was made.
+/// Generates the missing Secrets and returns their names.
 pub(crate) fn make(objects: &Objects, store: &Store) -> Result<Vec<String>> {
     let mut made = Vec::new();
     for volume in &objects.revision.pod.volumes {
@@ -38,11 +38,10 @@ pub(crate) fn make(objects: &Objects, store: &Store) -> Result<Vec<String>> {
     Ok(made)
 }
 
-/// What certificates call every pod.
+/// The server name in every pod's certificate.
 pub(crate) const NAME: &str = "starling";
 
-/// A certificate of its own signature, `tls.crt` and `tls.key`, in the place of those that were there. It is also for whoever knows
-/// only the address of the service.
+/// Writes a new self-signed certificate as `tls.crt` and `tls.key`. It is also valid for the service's IP address.
 pub(crate) fn certificate(folder: &Path, objects: &Objects) -> Result<()> {
     let service = front(objects).map(|(address, _)| address.to_string());
     let names: Vec<String> = [NAME, "localhost"].map(str::to_owned).into_iter().chain(service).collect();

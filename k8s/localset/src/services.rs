@@ -1,7 +1,7 @@
-//! Who answers at the address and at the name of each service.
+//! Computes the DNS records and routing rules of the services.
 //!
-//! Invariants: pure functions of the services and the pods; a pod that ends answers for nobody, one that is not ready only
-//! where its service publishes such.
+//! Invariants: these are pure functions of the services and the pods; a terminating pod is in no service; an unready
+//! pod is only in services with `publishNotReadyAddresses`.
 
 use std::collections::BTreeMap;
 use std::net::Ipv4Addr;
@@ -11,7 +11,7 @@ use crate::network::service_address;
 use crate::objects::{Objects, Revision};
 use crate::plan::NAMESPACE;
 
-/// Addresses by full name, without the dot at the end.
+/// Addresses by fully qualified name, without the trailing dot.
 pub(crate) type Names = BTreeMap<String, Vec<Ipv4Addr>>;
 
 /// A pod as services see it.
@@ -46,9 +46,9 @@ pub(crate) fn full_name(service: &str) -> String {
     format!("{service}.{NAMESPACE}.svc.cluster.local")
 }
 
-/// What the cluster's name server knows.
+/// The cluster's DNS records.
 ///
-/// Pods have names of their own below that of the `governing` service.
+/// Each pod also has a name below that of the `governing` service.
 pub(crate) fn names(services: &[Service], governing: &str, pods: &[Endpoint]) -> Names {
     let mut names = Names::new();
     for (index, service) in services.iter().enumerate() {
@@ -67,7 +67,7 @@ pub(crate) fn names(services: &[Service], governing: &str, pods: &[Endpoint]) ->
     names
 }
 
-/// The rules that lead each service's address to one of its pods, by chance, as kube-proxy makes them.
+/// The nftables rules that route each service address to a random one of its pods, as kube-proxy does.
 pub(crate) fn rules(services: &[Service], pods: &[Endpoint], revision: &Revision) -> String {
     let mut picks = String::new();
     for (index, service) in services.iter().enumerate().filter(|(_, service)| !service.is_headless()) {
@@ -86,7 +86,7 @@ pub(crate) fn rules(services: &[Service], pods: &[Endpoint], revision: &Revision
             };
         }
     }
-    // A rule cannot refuse while it translates, so those without a pod go into a chain of their own.
+    // A NAT chain cannot reject packets, so the rules of services without pods go into a filter chain.
     let (refusals, picks): (Vec<&str>, Vec<&str>) = picks.lines().partition(|rule| rule.ends_with("reject"));
     let chain = |name: &str, kind: &str, rules: &str| format!("chain {name} {{\ntype {kind};\n{rules}\n}}\n");
     let (refusals, picks) = (refusals.join("\n"), picks.join("\n"));

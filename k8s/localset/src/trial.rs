@@ -1,7 +1,7 @@
-//! `localset trial`: what operators do, done to the rendered manifests with clients attached, and judged by what those saw.
+//! `localset trial`: performs operations on the rendered manifests under client load, and checks what the clients saw.
 //!
-//! Invariants: every trial begins with empty volumes in a process and in name spaces of its own; whoever waits longer than a
-//! trial may take has found a fault.
+//! Invariants: every trial starts with empty volumes, in its own process and Linux namespaces; a timeout fails the
+//! trial.
 
 mod faults;
 mod image;
@@ -18,37 +18,37 @@ use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use crate::arena::Crowd;
 use crate::daemon;
 
-/// How long something that takes seconds is waited for.
+/// The timeout for events that normally take seconds.
 const WATCH: Duration = Duration::from_secs(30);
 
-/// In the order in which they are run.
+/// The trials, in the order in which they run.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub(crate) enum Trial {
-    /// Three pods, one more, and none, with a few clients: a look whether all this works here.
+    /// A smoke test with few clients: scale from three pods to four and back.
     Short,
-    /// Three and five pods at once, from nothing.
+    /// Cold start of three and of five pods with empty volumes.
     Cold,
-    /// Three pods become five and three again.
+    /// Scale from three pods to five and back.
     Scale,
-    /// All pods get another image, one after the other.
+    /// Rolling update to another image.
     Roll,
     /// kill -9 of a pod's process.
     Kill,
-    /// The kernel kills a pod's process because its memory is full.
+    /// The kernel kills a pod's process at its memory limit.
     Memory,
-    /// One pod is cut off from two, and comes back.
+    /// One pod is partitioned from the other two, then reconnected.
     Cut,
-    /// Redis goes away and comes back.
+    /// Redis is stopped and restarted.
     Redis,
     /// The Secret with the certificate is changed.
     Certificate,
-    /// The ConfigMap is edited, once well and once badly.
+    /// The ConfigMap is edited, once with a valid value and once with an invalid one.
     Reload,
     /// A drain that does not fit into the grace period.
     Grace,
-    /// An autoscaler that follows a crowd as it comes and goes.
+    /// The autoscaler follows a rising and falling number of clients.
     Hpa,
-    /// What the image is, how soon it serves, and what its process may do.
+    /// The image's size, startup time and privileges.
     Image,
 }
 
@@ -58,7 +58,7 @@ impl Trial {
     }
 }
 
-/// Runs these, or all but the short one; true when each passed.
+/// Runs these trials, or all except the short one. Returns true if each passed.
 pub(crate) fn run(dir: &Path, names: &[Trial], crowd: Crowd) -> Result<bool> {
     let all = Trial::value_variants().iter().filter(|trial| **trial != Trial::Short);
     let chosen: Vec<Trial> = if names.is_empty() { all.copied().collect() } else { names.to_vec() };
@@ -79,13 +79,13 @@ pub(crate) fn run(dir: &Path, names: &[Trial], crowd: Crowd) -> Result<bool> {
     Ok(failed.is_empty())
 }
 
-/// One of them, inside.
+/// Runs one trial. This process must be in its own Linux namespaces.
 pub(crate) async fn act(dir: &Path, trial: Trial, crowd: Crowd) -> Result<()> {
-    // Every client is an open file.
+    // Every client needs a file descriptor.
     let files = getrlimit(Resource::Nofile);
     setrlimit(Resource::Nofile, Rlimit { current: files.maximum, ..files })?;
     let passed = match trial {
-        // It is run with debug builds, beside others.
+        // The short trial runs with debug builds on a busy machine, so its load is small and its pause limit high.
         Trial::Short => {
             let few = Crowd { clients: crowd.clients.min(100), rate: crowd.rate.min(50), pause_max: 10_000, ..crowd };
             scaling::short(dir, few).await
@@ -103,5 +103,5 @@ pub(crate) async fn act(dir: &Path, trial: Trial, crowd: Crowd) -> Result<()> {
         Trial::Hpa => scaling::hpa(dir, crowd).await,
         Trial::Image => image::run(dir, crowd).await,
     };
-    if passed? { Ok(()) } else { bail!("something did not hold") }
+    if passed? { Ok(()) } else { bail!("a check failed") }
 }

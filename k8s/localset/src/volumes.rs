@@ -1,8 +1,8 @@
-//! Volumes as the kubelet lays them out: a claim is a folder that outlives its pod, files of ConfigMaps and Secrets are links
-//! into a folder that is swapped as a whole.
+//! Volumes as the kubelet lays them out. A claim is a folder that outlives its pod. The files of ConfigMaps and Secrets
+//! are symbolic links into a folder that is swapped atomically.
 //!
-//! Invariants: whoever reads a file sees the old or the new content of all files, never a mixture; the files belong to root and
-//! to the pod's group.
+//! Invariants: a reader sees either the old or the new version of all files, never a mixture; the files belong to root
+//! and to the pod's group.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -18,7 +18,7 @@ use crate::sandbox::Bind;
 /// Files by name, and their mode.
 type Files = (BTreeMap<String, Vec<u8>>, u32);
 
-/// Folders of localset on the machine.
+/// The host directory that holds localset's claims, secrets and pod files.
 #[derive(Clone, Debug)]
 pub(crate) struct Store {
     pub(crate) dir: PathBuf,
@@ -41,7 +41,7 @@ impl Store {
         self.dir.join("secrets").join(name)
     }
 
-    /// Makes or renews all volumes of a pod; what to mount where.
+    /// Creates or updates all volumes of a pod, and returns their bind mounts.
     pub(crate) fn mount(&self, objects: &Objects, revision: &Revision, pod: &str) -> Result<Vec<Bind>> {
         let group = revision.pod.security_context.fs_group;
         let claims = &objects.set.spec.volume_claim_templates;
@@ -49,7 +49,7 @@ impl Store {
         for mount in &revision.container().volume_mounts {
             let from = if claims.iter().any(|claim| claim.metadata.name == mount.name) {
                 let folder = self.claim(&mount.name, pod);
-                own(&folder, group).with_context(|| format!("cannot make {}", folder.display()))?;
+                own(&folder, group).with_context(|| format!("cannot create {}", folder.display()))?;
                 folder
             } else {
                 let folder = self.dir.join("pods").join(pod).join("volumes").join(&mount.name);
@@ -82,14 +82,14 @@ impl Store {
     }
 }
 
-/// A folder that this group may write to.
+/// Creates a folder that this group can write to.
 fn own(folder: &Path, group: Option<u32>) -> io::Result<()> {
     fs::create_dir_all(folder)?;
     chown(folder, None, group)?;
     fs::set_permissions(folder, fs::Permissions::from_mode(0o2775))
 }
 
-/// Writes the files beside those that are there and swaps the link `..data`; nothing happens if they are the same.
+/// Writes the files into a new version folder and swaps the link `..data`. Does nothing if the files are unchanged.
 fn project(folder: &Path, (files, mode): &Files, group: Option<u32>) -> io::Result<()> {
     let (data, next) = (folder.join("..data"), folder.join("..next"));
     let before = fs::read_link(&data).ok();

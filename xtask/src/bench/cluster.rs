@@ -1,6 +1,6 @@
-//! The loads of three servers that are one system, and whom they compare.
+//! The benchmark scenarios for clusters of three servers, and the peers that they compare.
 //!
-//! Servers, broker and generator share the machine.
+//! The servers, the broker and the generator share the machine.
 
 use super::contest::{CORES, CPU, Contest, Figure, LOST, P50, P99, RATE, REORDERED, Scenario, Sharing};
 use super::peers::{EMIT, Peer, Program};

@@ -1,7 +1,7 @@
-//! Who is compared in what, and one heat of it: fresh servers, the generator, and what came out.
+//! The definition of a benchmark suite, and one measurement: start the servers, run the generator, collect the results.
 //!
-//! Invariants: servers live for one heat and are ended whatever happens; the generator's own report is the only source of
-//! figures, but for the time of mesh threads and of slices.
+//! Invariants: servers run for one measurement and are always stopped; all results come from the generator's report,
+//! except the CPU time of mesh threads and the shares of time slices.
 
 use super::{
     mesh::Mesh,
@@ -14,38 +14,38 @@ use anyhow::{Context, Result, bail};
 use serde_json::{Value, json};
 use std::{path::Path, thread::ScopedJoinHandle};
 
-/// What the generator exits with when it was too slow itself: the server may be better than its figures.
+/// The generator's exit code when it could not keep up. The server may then be faster than measured.
 const EXIT_INVALID: i32 = 98;
-/// A check of the generator failed (a peer reorders, for example); its figures are valid.
+/// The generator's exit code when one of its checks failed, such as message order. The results are still valid.
 const EXIT_EXPECTATION: i32 = 99;
-/// What all loads have in common. New clients come as fast as most servers take them.
+/// The generator options common to all scenarios. The connection rate is one that most servers can accept.
 const COMMON: [&str; 6] = ["--payload", "128", "--procs", "1", "--arrivals", "3000"];
 
-/// One page: loads, and who bears them.
+/// A benchmark suite: the scenarios and peers of one page.
 pub(super) struct Contest {
     /// The heading of the page.
     pub(super) title: &'static str,
-    /// What it says before the tables.
+    /// The introduction of the page.
     pub(super) about: &'static str,
-    /// Where it is written to.
+    /// The path of the page.
     pub(super) file: &'static str,
-    /// Options of the command that makes it.
+    /// The options of `cargo xtask bench` that select this suite.
     pub(super) options: &'static str,
     pub(super) scenarios: &'static [Scenario],
     pub(super) peers: &'static [Peer],
-    /// Whose figures are shown as parts of whose.
+    /// The pairs of peers whose results are also shown as a ratio.
     pub(super) ratios: &'static [(&'static str, &'static str)],
-    /// Where the generator runs; it shares the machine if that is nowhere in particular.
+    /// The core to which the generator is pinned; `None` leaves it unpinned.
     pub(super) generator_core: Option<&'static str>,
-    /// Starts a peer with the binaries of the first folder; the second one is its own.
+    /// Starts a peer's servers, given the folder of the binaries and a working directory.
     pub(super) start: fn(&Peer, &Path, &Path) -> Result<Team>,
 }
 
-/// A load, and which of its figures matter.
+/// A load, and the metrics that are reported for it.
 pub(super) struct Scenario {
     pub(super) name: &'static str,
     pub(super) shows: &'static str,
-    /// For whom it says something; for everybody if nobody is named.
+    /// The names of the peers that are measured; empty means all.
     pub(super) peers: &'static [&'static str],
     pub(super) sharing: Sharing,
     /// Command and options of the generator.
@@ -56,17 +56,17 @@ pub(super) struct Scenario {
 /// How peers share the machine.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Sharing {
-    /// One after the other.
+    /// Peers are measured one after another.
     Alone,
-    /// All at the same time, in the first round only: the load is none, and takes long.
+    /// All peers are measured at once, in the first round only. For long scenarios with almost no load.
     Together,
-    /// Each for a part of every second (`slices`); [`RATE`] counts its own time only. For loads that wait for the server, and not for
-    /// latencies.
+    /// Each peer runs for a slice of every second, and [`RATE`] is scaled to its share of the time. Suitable for
+    /// closed-loop throughput, not for latency.
     Sliced,
 }
 
-/// A figure: its heading, and where it is in what was measured: `/step` is the last of the generator's report, `/found`
-/// what it searched for, `/mesh` the time of mesh threads.
+/// A table column: its heading and a JSON pointer to its value. `/step` is the last step of the generator's report,
+/// `/found` the result of a rate search, and `/mesh` the CPU time of mesh threads.
 pub(super) struct Figure {
     pub(super) heading: &'static str,
     pub(super) place: &'static str,
@@ -81,27 +81,27 @@ pub(super) const P50: Figure = Figure { heading: "p50 ms", place: "/step/latency
 pub(super) const P99: Figure = Figure { heading: "p99 ms", place: "/step/latency/deliver/p99_ms" };
 pub(super) const CORES: Figure = Figure { heading: "server cores", place: "/step/server/cores" };
 
-/// What one turn measured.
+/// The results of one peer in one scenario and round.
 pub(super) struct Turn {
     pub(super) peer: &'static str,
     pub(super) scenario: &'static str,
-    /// In the order of the scenario's figures; nothing where the report had none.
+    /// The values of the scenario's metrics, in order; `None` where the report had no value.
     pub(super) figures: Vec<Option<f64>>,
-    /// Whether the generator was too slow itself.
+    /// Whether the generator could not keep up.
     pub(super) generator_late: bool,
-    /// It is ours, and lost, repeated, refused or reordered something.
+    /// Whether the peer is Starling and lost, duplicated, refused or reordered a message.
     pub(super) is_broken: bool,
-    /// Cores that everybody else used meanwhile.
+    /// The cores that other programs used during the measurement.
     pub(super) others_cores: f64,
 }
 
 impl Turn {
-    /// The scenario's figure of this number, if the report had it.
+    /// The value of the metric at this index, if the report had one.
     pub(super) fn figure(&self, index: usize) -> Option<f64> {
         *self.figures.get(index)?
     }
 
-    /// With the rate of a server that ran for this part of the time.
+    /// Scales the delivery rate of a server that ran for only this share of the time.
     fn in_own_time(mut self, scenario: &Scenario, share: f64) -> Turn {
         if let Some(at) = scenario.figures.iter().position(|figure| figure.place == RATE.place) {
             self.figures[at] = self.figures[at].map(|rate| rate / share);
@@ -116,7 +116,7 @@ impl Scenario {
     }
 }
 
-/// Starts the peers, drives each with a generator of its own, ends them.
+/// Starts the peers, drives each with its own generator, and stops them.
 pub(super) fn heat(
     contest: &Contest,
     scenario: &'static Scenario,
@@ -128,7 +128,7 @@ pub(super) fn heat(
         std::fs::remove_dir_all(&folder)?;
     }
     let others = Others::now()?;
-    // All before the first client comes, which might take the port that the next one wants.
+    // Start all servers before any client, whose ephemeral port could be one that a later server needs.
     let mut teams = Vec::new();
     for (number, peer) in peers.iter().enumerate() {
         let folder = folder.join(number.to_string());
@@ -147,7 +147,8 @@ pub(super) fn heat(
         } else {
             vec![1.0; teams.len()]
         };
-        let turns = threads.into_iter().map(|thread| thread.join().unwrap_or_else(|_| bail!("a turn panicked")));
+        let turns =
+            threads.into_iter().map(|thread| thread.join().unwrap_or_else(|_| bail!("a measurement thread panicked")));
         turns.zip(shares).map(|(turn, share)| Ok(turn?.in_own_time(scenario, share))).collect()
     });
     drop(teams);
@@ -189,13 +190,13 @@ fn turn(
         scenario: scenario.name,
         figures: scenario.figures.iter().map(|figure| measured.pointer(figure.place).and_then(Value::as_f64)).collect(),
         generator_late: code == Some(EXIT_INVALID) || is_search_ended_by_generator(&report["found"], steps),
-        // A search that finds no rate has found the limit of the machine.
+        // A rate search that fails has reached the machine's limit, which is not a violation.
         is_broken: peer.program == Program::Ours && code == Some(EXIT_EXPECTATION) && report["found"].is_null(),
         others_cores: 0.0,
     })
 }
 
-/// Whether the rate at which a search ended was too much for the generator too.
+/// Whether the generator could not keep up at the rate that ended a search.
 fn is_search_ended_by_generator(found: &Value, steps: &[Value]) -> bool {
     let ended_it = |step: &&Value| found.is_object() && step["pace"]["open"]["per_second"] == found["failed_at"];
     let is_late = |step: &Value| step["generator"]["invalid"].as_array().is_some_and(|reasons| !reasons.is_empty());

@@ -1,6 +1,6 @@
-//! What the mesh of our nodes costs: processor time of their threads called `mesh`, read from the kernel in nanoseconds.
+//! Measures the CPU time of the nodes' `mesh` threads, which the kernel reports in nanoseconds.
 //!
-//! Invariant: what a message costs is what such threads use under load, less what they use when nothing happens.
+//! Invariant: the cost per message is the threads' CPU time under load minus their idle CPU time.
 
 use super::peers::Team;
 use crate::clock;
@@ -8,10 +8,10 @@ use anyhow::{Context, Result};
 use serde_json::{Value, json};
 use std::time::{Duration, Instant};
 
-/// How long nodes are watched while nothing happens.
+/// How long the idle CPU time is sampled.
 const IDLE: Duration = Duration::from_secs(5);
 
-/// A reading to compare with later.
+/// The idle CPU rate of the mesh threads, and their CPU time at the start of the load.
 pub(super) struct Mesh {
     idle_ns_per_s: f64,
     from_ns: u64,
@@ -19,7 +19,7 @@ pub(super) struct Mesh {
 }
 
 impl Mesh {
-    /// Watches these nodes while nothing happens.
+    /// Samples the idle nodes and starts the measurement.
     pub(super) fn watch(team: &Team) -> Result<Mesh> {
         let (before, begin) = (used_ns(team)?, clock::now());
         std::thread::sleep(IDLE);
@@ -27,7 +27,7 @@ impl Mesh {
         Ok(Mesh { idle_ns_per_s: (from_ns - before) as f64 / (from - begin).as_secs_f64(), from_ns, from })
     }
 
-    /// Microseconds for each of so many `messages` since then, and those of an idle node a second.
+    /// Returns the CPU microseconds per message since the start, and per second of an idle node.
     pub(super) fn figures(&self, team: &Team, messages: f64) -> Result<Value> {
         let idle_ns = self.idle_ns_per_s * self.from.elapsed().as_secs_f64();
         let busy_ns = ((used_ns(team)? - self.from_ns) as f64 - idle_ns).max(0.0);

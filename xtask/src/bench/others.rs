@@ -1,16 +1,16 @@
-//! How much of the machine somebody else used while we measured: a figure taken beside a compiler is worth nothing.
+//! Measures the CPU time that other programs used during a measurement, since background load distorts the results.
 //!
-//! Invariant: what our own children used, and theirs, is known once they have been waited for, so both readings are taken when
-//! none is alive.
+//! Invariant: the CPU time of child processes is known only after they have been waited for, so both samples are taken
+//! while no child runs.
 
 use crate::clock;
 use anyhow::{Context, Result};
 use std::time::Instant;
 
-/// Ticks a second in `/proc`; a constant of Linux's interface to programs.
+/// Clock ticks per second in `/proc`, a constant of the Linux ABI.
 const TICKS: f64 = 100.0;
 
-/// A reading to compare with later.
+/// A sample of the CPU time of the machine and of this process's children.
 pub(super) struct Others {
     at: Instant,
     busy: f64,
@@ -24,7 +24,7 @@ impl Others {
         Ok(Others { at: clock::now(), busy: busy(&machine)?, ours: children(&own)? })
     }
 
-    /// Cores that others used on average since the reading.
+    /// The average number of cores that other programs have used since this sample.
     pub(super) fn cores(&self) -> Result<f64> {
         let now = Others::now()?;
         let seconds = now.at.duration_since(self.at).as_secs_f64();
@@ -32,7 +32,7 @@ impl Others {
     }
 }
 
-/// Seconds that all processors were busy: everything but idling and waiting for the disk.
+/// The busy time of all processors in seconds, excluding idle and I/O wait.
 fn busy(stat: &str) -> Result<f64> {
     let line = stat.lines().next().context("/proc/stat is empty")?;
     let ticks: Result<Vec<f64>, _> = line.split_whitespace().skip(1).map(str::parse).collect();
@@ -44,9 +44,9 @@ fn busy(stat: &str) -> Result<f64> {
     }
 }
 
-/// Seconds of processor time of children that were waited for.
+/// The CPU seconds of the children that have been waited for.
 fn children(stat: &str) -> Result<f64> {
-    // The program's name may hold spaces and brackets; the fields begin after its last bracket, with the third.
+    // The program name may contain spaces and parentheses. Field 3 starts after the last closing parenthesis.
     let (_, fields) = stat.rsplit_once(')').context("/proc/self/stat names no program")?;
     let field = |number: usize| -> Result<f64> {
         let text = fields.split_whitespace().nth(number - 3).context("/proc/self/stat is too short")?;

@@ -1,6 +1,6 @@
-//! Who is compared, and how each of them is built and started.
+//! The servers that the benchmarks compare, and how each is built and started.
 //!
-//! Invariants: everybody runs a release build or a released package with its defaults; the Socket.IO servers among them speak
+//! Invariants: each is a release build or a released package with default settings; the other Socket.IO servers handle
 //! the two events `join` and `publish`.
 
 use crate::server::{Server, free_port};
@@ -11,54 +11,54 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 
 const SERVER_CORE: &str = "0";
-/// The build of uWebSockets leans on this library.
+/// The shared library that the uWebSockets package needs.
 const UWEBSOCKETS_NEEDS: &str = "libuv1";
 
-/// How the generator talks to Socket.IO servers that are not ours.
+/// The generator's dialect for Socket.IO servers other than Starling.
 pub(super) const EMIT: &[&str] = &["--dialect", "emit:join,publish"];
 
-/// What a peer is made of.
+/// The program that a peer runs.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Program {
     /// Starling.
     Ours,
     /// A binary of the workspace `xtask/peers`.
     Rust(&'static str),
-    /// Socket.IO itself.
+    /// The Socket.IO server for Node.js.
     SocketIo,
     /// uWebSockets, as a Python extension.
     UWebSockets,
-    /// nats-server, as Debian has it.
+    /// Debian's nats-server.
     Nats,
 }
 
-/// Somebody who can serve a room.
+/// A server in the comparison: a program and its configuration.
 pub(super) struct Peer {
     pub(super) name: &'static str,
     pub(super) program: Program,
-    /// How the generator talks to it.
+    /// The generator options for this server.
     pub(super) talk: &'static [&'static str],
-    /// More for its command line.
+    /// Additional arguments for the server.
     pub(super) options: &'static [&'static str],
 }
 
-/// A peer that runs.
+/// The running processes of a peer.
 pub(super) struct Team {
-    /// Clients come to them.
+    /// The servers to which clients connect.
     pub(super) servers: Vec<Server>,
-    /// The servers do.
+    /// The broker to which the servers connect, if they need one.
     pub(super) broker: Option<Server>,
 }
 
 impl Team {
-    /// Every process whose time and memory count.
+    /// The ids of all processes whose CPU time and memory are measured.
     pub(super) fn pids(&self) -> impl Iterator<Item = String> {
         self.servers.iter().chain(&self.broker).map(Server::pid)
     }
 }
 
 impl Program {
-    /// What it is a release of; nothing for what is built from this tree.
+    /// The program's name and version; `None` for programs whose code is all in this tree.
     pub(super) fn version(self) -> Result<Option<String>> {
         let said = |program: &OsStr| {
             Ok::<_, anyhow::Error>(run::output(run::command(program).arg("--version"))?.trim().to_owned())
@@ -104,7 +104,7 @@ impl Program {
     }
 }
 
-/// Builds or installs what these peers need; answers where `starling` and `loadtest` are.
+/// Builds or installs what these peers need. Returns the folder with `starling` and `loadtest`.
 pub(super) fn prepare(peers: &[&'static Peer], given: Option<&Path>) -> Result<PathBuf> {
     let binaries = match given {
         Some(folder) => folder.canonicalize()?,
@@ -131,7 +131,7 @@ pub(super) fn prepare(peers: &[&'static Peer], given: Option<&Path>) -> Result<P
     Ok(binaries)
 }
 
-/// Starts one server on a core of its own; ours keeps its history in `folder`.
+/// Starts one server, pinned to a core. Starling stores its history in `folder`.
 pub(super) fn start(peer: &Peer, binaries: &Path, folder: &Path) -> Result<Team> {
     let port = free_port()?;
     let mut command = peer.program.command(Some(SERVER_CORE), binaries, port)?;
@@ -145,7 +145,7 @@ pub(super) fn start(peer: &Peer, binaries: &Path, folder: &Path) -> Result<Team>
     Ok(Team { servers: vec![server], broker: None })
 }
 
-/// This program, on a core of its own if it is to have one.
+/// A command that runs the program, pinned to `core` if one is given.
 pub(super) fn on_core(core: Option<&str>, program: impl AsRef<OsStr>) -> Command {
     let Some(core) = core else { return run::command(program) };
     let mut command = run::command("taskset");
@@ -153,14 +153,14 @@ pub(super) fn on_core(core: Option<&str>, program: impl AsRef<OsStr>) -> Command
     command
 }
 
-/// The version that stands behind these words in a file.
+/// The version that follows `words` in a file.
 fn pinned(file: &Path, words: &str) -> Result<String> {
     let text = std::fs::read_to_string(file)?;
     let (_, rest) = text.split_once(words).with_context(|| format!("{} lacks {words:?}", file.display()))?;
     Ok(rest.chars().take_while(|letter| !matches!(letter, '"' | '\n')).collect())
 }
 
-/// The interpreter that has the extension.
+/// The Python interpreter that has the uWebSockets extension.
 fn uwebsockets() -> Result<OsString> {
     Ok(install::environment("uwebsockets", &uwebsockets_folder().join("requirements.txt"))?.into())
 }

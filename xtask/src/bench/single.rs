@@ -1,7 +1,7 @@
-//! The loads of one server, which has a core of its own, and whom each of them compares.
+//! The benchmark scenarios for one server on its own core, and the peers that each compares.
 //!
-//! Invariant: as short as the figures allow. A saturated server delivers a million messages in any of these times, and what
-//! differs between two turns differs between rounds, not within one.
+//! Invariant: each scenario is as short as accuracy allows. A saturated server delivers a million messages in any of
+//! these durations, and results vary between rounds rather than within one.
 
 use super::contest::{CORES, CPU, Contest, Figure, LOST, P50, P99, RATE, REORDERED, Scenario, Sharing};
 use super::peers::{self, EMIT, Peer, Program};
@@ -107,7 +107,8 @@ const SCENARIOS: &[Scenario] = &[
         load: &["find", "broadcast", "--members", "3000", "--rate", "40", "--each", "2s", "--within", "1.2"],
         figures: FOUND,
     },
-    // On a slow machine one message to 3,000 members takes some servers more than 50 ms, and no rate holds.
+    // On a slow machine, some servers need more than 50 ms to deliver one message to 3,000 members, so no rate meets
+    // that limit.
     Scenario {
         name: "Limit, 100 ms",
         shows: "the same with a p99 below 100 ms",
@@ -223,7 +224,7 @@ const SCENARIOS: &[Scenario] = &[
     Scenario {
         name: "Idle",
         shows: "10,000 idle members of 1,000 rooms for 55 seconds; all servers run together, once",
-        // The others send no heartbeats, or not as often.
+        // The other peers send no heartbeats, or fewer.
         peers: &[SOCKET_IO, SOCKETIOXIDE, UWEBSOCKETS, STARLING],
         sharing: Sharing::Together,
         load: &[

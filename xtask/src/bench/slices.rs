@@ -1,20 +1,20 @@
-//! Servers that take turns within each second, so that all of them meet the same machine.
+//! Runs servers in alternating time slices within each second, so that all see the same machine conditions.
 //!
-//! A virtual machine's speed changes by half from one turn to the next, which hides a difference of a twentieth. Here all servers are
-//! under load together and all but one are stopped. A generator that waits for its server rests with it.
+//! A virtual machine's speed can change by 50 % between measurements, which hides a difference of 5 %. Here all servers
+//! are under load together, and all but one are suspended. A closed-loop generator pauses with its server.
 //!
-//! Invariants: one team runs at a time, with all of its threads; a load of whole seconds holds equally many slices of each, wherever
-//! it begins; everybody runs again in the end.
+//! Invariants: one group of processes runs at a time, with all of its threads; any whole number of seconds contains
+//! equally many slices of each group; all processes are resumed at the end.
 
 use crate::clock;
 use anyhow::{Context, Result};
 use rustix::process::{Pid, Signal, kill_process};
 use std::time::Duration;
 
-/// Every team has one slice of it.
+/// The period in which every group gets one slice.
 const CYCLE: Duration = Duration::from_secs(1);
 
-/// Gives each team of processes its slices until it `is_over`; the part of the time that each has had.
+/// Alternates between the groups of processes until `is_over`. Returns each group's share of the time.
 pub(super) fn alternate(teams: &[Vec<String>], is_over: impl Fn() -> bool) -> Result<Vec<f64>> {
     let everybody = teams.concat();
     let shares = signal(&everybody, Signal::STOP).and_then(|()| cycles(teams, is_over));
@@ -42,7 +42,7 @@ fn cycles(teams: &[Vec<String>], is_over: impl Fn() -> bool) -> Result<Vec<f64>>
 
 fn signal(pids: &[String], signal: Signal) -> Result<()> {
     for pid in pids {
-        let process = Pid::from_raw(pid.parse()?).context("0 is no process")?;
+        let process = Pid::from_raw(pid.parse()?).context("0 is not a process id")?;
         kill_process(process, signal).with_context(|| format!("cannot signal process {pid}"))?;
     }
     Ok(())

@@ -1,6 +1,6 @@
-//! Three servers that are one system: ours and those of nats know each other, the others all know one Redis.
+//! Starts a cluster of three servers. Starling and NATS servers connect to each other; the others share one Redis.
 //!
-//! Invariant: nobody is measured before each of the three knows the other two.
+//! Invariant: a Starling or NATS cluster is measured only after each server sees the other two.
 
 use super::peers::{Peer, Program, Team};
 use crate::server::{self, Server, free_port};
@@ -12,17 +12,17 @@ use std::process::Command;
 use std::time::Duration;
 
 const SERVERS: usize = 3;
-/// How long three servers may take to be one system.
+/// How long three servers may take to form a cluster.
 const FORM_LIMIT: Duration = Duration::from_secs(30);
 
-/// The ports of a server: for clients, for whoever looks after it, and for the other servers.
+/// The ports of one server: for clients, for monitoring, and for the other servers.
 struct Ports {
     client: u16,
     admin: u16,
     mesh: u16,
 }
 
-/// Starts the peer three times with the binaries of the first folder; what they keep is in the second.
+/// Starts three servers of the peer from `binaries`, with their data in `folder`.
 pub(super) fn start(peer: &Peer, binaries: &Path, folder: &Path) -> Result<Team> {
     let free = |_| Ok(Ports { client: free_port()?, admin: free_port()?, mesh: free_port()? });
     let all = (0..SERVERS).map(free).collect::<Result<Vec<Ports>>>()?;
@@ -54,7 +54,7 @@ pub(super) fn start(peer: &Peer, binaries: &Path, folder: &Path) -> Result<Team>
     let begin = clock::now();
     while team.broker.is_none() && !all.iter().all(|ports| knows_all(peer.program, binaries, ports.admin)) {
         if begin.elapsed() > FORM_LIMIT {
-            bail!("three servers are no healthy cluster after {} s", FORM_LIMIT.as_secs());
+            bail!("the three servers did not form a healthy cluster in {} s", FORM_LIMIT.as_secs());
         }
         std::thread::sleep(Duration::from_millis(200));
     }
@@ -76,7 +76,7 @@ fn introduce_nats(command: &mut Command, ports: &Ports, others: &[u16]) {
     command.args(["--http_port", &ports.admin.to_string(), "--log"]).arg("/dev/null");
 }
 
-/// A Redis that keeps nothing.
+/// Starts a Redis without persistence.
 fn redis() -> Result<Server> {
     install::redis()?;
     let port = free_port()?;
@@ -85,7 +85,7 @@ fn redis() -> Result<Server> {
     Server::start(&mut command, port)
 }
 
-/// Whether the server with this admin port sees the two others, well.
+/// Whether the server with this admin port is healthy and sees the other two.
 fn knows_all(program: Program, binaries: &Path, admin: u16) -> bool {
     if program == Program::Nats {
         return routes(admin).is_ok_and(|routes| routes >= SERVERS - 1);
@@ -98,10 +98,10 @@ fn knows_all(program: Program, binaries: &Path, admin: u16) -> bool {
     output.status.success() && report["cluster"]["members"].as_array().map_or(0, Vec::len) == SERVERS
 }
 
-/// How many others a nats server is connected to.
+/// The number of other servers to which a NATS server is connected.
 fn routes(admin: u16) -> Result<usize> {
     let answer = server::get(admin, "/routez")?;
-    let (_, body) = answer.split_once("\r\n\r\n").context("no answer")?;
+    let (_, body) = answer.split_once("\r\n\r\n").context("the response has no body")?;
     Ok(serde_json::from_str::<Value>(body)?["routes"].as_array().map_or(0, Vec::len))
 }
 

@@ -1,6 +1,6 @@
-//! Thousands of WebSocket clients in one thread: they join `/`, and answer heartbeats.
+//! Thousands of WebSocket clients on one thread, which join `/` and answer heartbeats.
 //!
-//! Invariants: every wait has a limit; a client that hears anything else than it expects, or nothing, is an error.
+//! Invariants: every wait has a timeout; an unexpected or missing packet is an error.
 
 use crate::clock;
 use anyhow::{Context, Result, bail};
@@ -10,26 +10,26 @@ use std::io::{ErrorKind, Read, Write};
 use std::net::{Ipv4Addr, SocketAddr, TcpStream};
 use std::time::Duration;
 
-/// Loopback addresses that the clients come from, so that none runs out of ports.
+/// The number of loopback source addresses, so that none runs out of ports.
 const SOURCES: u32 = 16;
 const ANSWER_LIMIT: Duration = Duration::from_secs(20);
 const SWEEP: Duration = Duration::from_secs(1);
-/// What the server says to a client before it is idle: far less than this.
+/// The read buffer size. The server sends far less before a client is idle.
 const READ_BYTES: usize = 4096;
 const MASK: [u8; 4] = [0; 4];
 
-/// See the module.
+/// A set of connected idle clients.
 pub(super) struct Clients(Vec<Client>);
 
 struct Client {
     stream: TcpStream,
-    /// Bytes that are not a whole frame yet.
+    /// Received bytes that do not form a complete frame yet.
     unread: Vec<u8>,
     answered: bool,
 }
 
 impl Clients {
-    /// Opens one after the other; all have joined when it returns. Those that are there answer meanwhile.
+    /// Connects the clients one after another, and meanwhile answers the heartbeats of those already connected.
     pub(super) fn open(to: SocketAddr, count: u32) -> Result<Clients> {
         let mut clients = Clients(Vec::new());
         let mut swept = clock::now();
@@ -43,7 +43,7 @@ impl Clients {
         Ok(clients)
     }
 
-    /// Waits until each has answered a heartbeat.
+    /// Waits until every client has answered a heartbeat.
     pub(super) fn answer_one_heartbeat(&mut self, limit: Duration) -> Result<()> {
         let start = clock::now();
         loop {
@@ -59,7 +59,7 @@ impl Clients {
         }
     }
 
-    /// Answers every heartbeat that has come.
+    /// Answers every heartbeat that has arrived.
     fn answer(&mut self) -> Result<()> {
         let mut clients = self.0.iter_mut().enumerate();
         clients.try_for_each(|(number, client)| client.answer().with_context(|| format!("client {number}")))
@@ -92,13 +92,13 @@ impl Client {
         Ok(client)
     }
 
-    /// Reads until `take` finds something, which must begin like this.
+    /// Reads until `take` extracts a text, which must begin with `start`.
     fn expect(&mut self, start: &str, take: impl Fn(&mut Vec<u8>) -> Option<String>) -> Result<()> {
         loop {
             match take(&mut self.unread) {
                 Some(text) if text.starts_with(start) => return Ok(()),
-                Some(text) => bail!("wanted {start:?} and heard {text:?}"),
-                None => self.read().context("the server says nothing")?,
+                Some(text) => bail!("expected {start:?}, received {text:?}"),
+                None => self.read().context("cannot read from the server")?,
             }
         }
     }
@@ -112,7 +112,7 @@ impl Client {
         }
         while let Some(text) = next_text(&mut self.unread) {
             if text != "2" {
-                bail!("heard {text:?} while idle");
+                bail!("received {text:?} while idle");
             }
             self.say("3")?;
             self.answered = true;
@@ -137,7 +137,8 @@ impl Client {
     }
 }
 
-/// Takes a whole text frame; anything that is none reads as an empty text, which nobody wants.
+/// Removes the next complete frame and returns its text. An invalid or non-text frame yields an empty string, which no
+/// caller accepts.
 fn next_text(unread: &mut Vec<u8>) -> Option<String> {
     let (opcode, payload, end) = match next_frame(unread) {
         Ok(frame) => frame?,

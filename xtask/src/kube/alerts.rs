@@ -1,6 +1,6 @@
-//! The alerts: judged by `promtool`, and each with a case that fires it, one that does not, and a section of the runbook.
+//! Checks the alerts with `promtool`, and that each has a firing test case, a quiet one, and a runbook section.
 //!
-//! Invariant: which figures exist is said by the page that a test compares with what a node serves.
+//! Invariant: the list of metrics comes from the reference page, which another test compares with what a node serves.
 
 use super::objects;
 use crate::{install, run};
@@ -12,11 +12,11 @@ const RULES: &str = "k8s/components/podmonitor/alerts.yaml";
 const CASES: &str = "k8s/components/podmonitor/alerts.test.yaml";
 const RUNBOOK: &str = "docs/how-to/runbook.md";
 
-/// Checks the alerts and runs their cases in `folder`; answers how many cases there are.
+/// Checks the alerts and runs their test cases in `folder`. Returns the number of cases.
 pub(super) fn check(folder: &Path, metrics: &str) -> Result<usize> {
     let (rules, cases) = (objects(&run::root().join(RULES))?, objects(&run::root().join(CASES))?);
     let rules = &rules.first().context("no rules")?["spec"];
-    // The name that the cases give. JSON is YAML too.
+    // The test cases refer to this file name. JSON is valid YAML.
     std::fs::write(folder.join("alerts.json"), rules.to_string())?;
     std::fs::copy(run::root().join(CASES), folder.join("alerts.test.yaml"))?;
     let promtool = install::prometheus()?.with_file_name("promtool");
@@ -35,7 +35,7 @@ fn array(value: &Value) -> &[Value] {
     value.as_array().map_or(&[], Vec::as_slice)
 }
 
-/// What `promtool` does not ask for.
+/// The checks that `promtool` does not make.
 fn lint(rules: &Value, cases: &[Value], runbook: &str, metrics: &str) -> Vec<String> {
     let mut findings = Vec::new();
     for rule in array(&rules["groups"]).iter().flat_map(|group| array(&group["rules"])) {
@@ -63,7 +63,7 @@ fn lint(rules: &Value, cases: &[Value], runbook: &str, metrics: &str) -> Vec<Str
     findings
 }
 
-/// The names in a query that would be ours or the process's; of a histogram the one that its buckets have in common.
+/// The Starling and process metrics in a query. The suffix `_bucket` of a histogram is removed.
 fn figures(query: &str) -> impl Iterator<Item = &str> {
     let words = query.split(|letter: char| !letter.is_ascii_alphanumeric() && letter != '_');
     let ours = words.filter(|word| word.starts_with("starling_") || word.starts_with("process_"));

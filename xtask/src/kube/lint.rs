@@ -1,6 +1,6 @@
-//! Rules about rendered manifests that no schema knows: names that must meet, times that must fit, policies of this project.
+//! Rules for rendered manifests that schemas cannot express: matching names, consistent timeouts, and project policies.
 //!
-//! Invariant: a rule is a pure function over all rendered objects, with a test on a bad example.
+//! Invariant: a rule is a pure function over all rendered objects, and has a test with a bad example.
 
 mod components;
 mod pods;
@@ -20,26 +20,27 @@ const RULES: [(&str, Rule); 18] = [
     ("the governing service exists, is headless and publishes pods that are not ready", governing_service),
     ("every selector matches the pods", selectors),
     ("every named port exists", ports),
-    ("the node is told the grace period that its pod has", grace),
+    ("drain.grace fits into the pod's grace period", grace),
     ("the file that the arguments name is in the mounted ConfigMap", config_file),
     ("the image is tagged with the version of the workspace", image),
     ("resources are requested, memory is limited, CPU is not", resources),
     ("the pod runs without privileges", privileges),
-    ("no service keeps clients on one pod", affinity),
-    ("policies have names that exist", enums),
+    ("no service has session affinity", affinity),
+    ("policy fields have valid values", enums),
     ("no secret is in a manifest, and those that the node reads are mounted", secrets),
-    ("an autoscaler is the only one that says how many, and by a metric that exists", components::autoscaler),
-    ("a network policy speaks of every port of the pods", components::network),
-    ("every way in leads to a port of a service", components::routes),
+    ("only the autoscaler sets the replica count, from a metric that exists", components::autoscaler),
+    ("a network policy covers every port of the pods", components::network),
+    ("every ingress and route points to a port of a service", components::routes),
     ("metrics are read from where pods serve them", components::monitor),
-    ("every probe asks for a path that a node answers", pods::probes),
-    ("a budget lets one pod go at a time", pods::budget),
-    ("everything is labelled with its name and what it is a part of", pods::labels),
+    ("every probe requests a path that a node serves", pods::probes),
+    ("a disruption budget allows one unavailable pod", pods::budget),
+    ("every object has the name and part-of labels", pods::labels),
 ];
 
-/// All findings over these objects.
+/// Applies every rule to these objects.
 ///
-/// `version` is the workspace's, `metrics` the page that lists what a node serves, `paths` those that it answered.
+/// `version` is the workspace's version, `metrics` the metrics reference page, and `paths` the probe paths that a node
+/// serves.
 pub(super) fn check(objects: &[Value], version: &str, metrics: &str, paths: &[String]) -> Vec<String> {
     let set = Set { objects, version, metrics, paths };
     RULES.iter().flat_map(|(name, rule)| rule(&set).into_iter().map(move |what| format!("{name}: {what}"))).collect()
@@ -51,7 +52,7 @@ pub(super) fn config(objects: &[Value]) -> Option<&str> {
     maps.filter_map(|map| map["data"]["starling.toml"].as_str()).next()
 }
 
-/// What every pod of these objects is made of.
+/// The pod specs of all StatefulSets.
 fn pods(objects: &[Value]) -> impl Iterator<Item = &Value> {
     objects
         .iter()
@@ -64,7 +65,7 @@ pub(super) fn containers(objects: &[Value]) -> impl Iterator<Item = &Value> {
     pods(objects).flat_map(|pod| array(&pod["containers"]))
 }
 
-/// Where the pods have the folders of their Secrets.
+/// The mount paths of the pods' Secrets.
 pub(super) fn secret_folders(objects: &[Value]) -> Vec<&str> {
     let volumes = pods(objects).flat_map(|pod| array(&pod["volumes"]));
     let secrets: Vec<&Value> = volumes.filter(|volume| volume["secret"].is_object()).map(|v| &v["name"]).collect();
@@ -111,8 +112,7 @@ fn governing_service(set: &Set<'_>) -> Vec<String> {
                 findings.push(format!("`{wanted}` is not headless"));
             }
             Some(service) if service["spec"]["publishNotReadyAddresses"] != true => {
-                findings
-                    .push(format!("`{wanted}` hides pods that are not ready: a cold start of all would wait for ever"));
+                findings.push(format!("`{wanted}` hides pods that are not ready: a cold start would never finish"));
             }
             Some(_) => {}
         }
@@ -187,7 +187,8 @@ fn ports(set: &Set<'_>) -> Vec<String> {
     findings
 }
 
-/// Whether a stop fits into it, the node judges itself.
+/// Checks that `drain.grace` plus the `preStop` delay fits into the pod's grace period. The node itself checks that its
+/// drain fits into `drain.grace`.
 fn grace(set: &Set<'_>) -> Vec<String> {
     let Some(told) = config(set.objects).and_then(told_grace) else {
         return vec!["the configuration has no drain.grace in seconds".to_owned()];
@@ -277,17 +278,15 @@ fn privileges(set: &Set<'_>) -> Vec<String> {
     findings
 }
 
-/// Any request may reach any node; a service that prevents it only spreads the load badly.
+/// Any node can serve any request, so session affinity only unbalances the load.
 fn affinity(set: &Set<'_>) -> Vec<String> {
     let sticks = |service: &&Value| service["spec"]["sessionAffinity"] == "ClientIP";
     set.of("Service").filter(sticks).map(|service| format!("`{}` has an affinity", name(service))).collect()
 }
 
 fn secrets(set: &Set<'_>) -> Vec<String> {
-    let mut findings: Vec<String> = set
-        .of("Secret")
-        .map(|secret| format!("`{}` is in the manifests, for everybody to read", name(secret)))
-        .collect();
+    let mut findings: Vec<String> =
+        set.of("Secret").map(|secret| format!("Secret `{}` is readable in the manifests", name(secret))).collect();
     let folders = secret_folders(set.objects);
     let variables = set.containers().flat_map(|container| array(&container["env"]));
     let texts = config(set.objects).into_iter().flat_map(|config| config.split('"'));
@@ -316,7 +315,7 @@ fn enums(set: &Set<'_>) -> Vec<String> {
     }
     for budget in set.of("PodDisruptionBudget") {
         if budget["spec"]["unhealthyPodEvictionPolicy"] != "AlwaysAllow" {
-            findings.push("a budget that keeps unhealthy pods blocks node drains for ever".to_owned());
+            findings.push("a budget that keeps unhealthy pods blocks node drains indefinitely".to_owned());
         }
     }
     findings

@@ -1,7 +1,7 @@
-//! What a pod starts with (its arguments' file, its environment, its secrets), as the binary judges it.
+//! Checks a pod's configuration file, environment and secrets with the real binary.
 //!
-//! Invariant: the whole environment of the manifest is given, so that a value there that contradicts the file is found here
-//! and not by the first pod.
+//! Invariant: the manifest's whole environment is passed, so that a value that conflicts with the file is found before
+//! deployment.
 
 use super::lint;
 use crate::server::{self, Server};
@@ -14,12 +14,12 @@ use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
 use std::process::Stdio;
 
-/// The binary accepts the configuration that the first pod of these objects would have. `folder` holds files for that.
+/// Checks that the binary accepts the first pod's configuration. `folder` receives the files for the check.
 pub(super) fn starts(objects: &[Value], folder: &Path) -> Result<()> {
     let config = lint::config(objects).context("no ConfigMap holds starling.toml")?;
     let container = lint::containers(objects).next().context("there is no container")?;
     make_secrets(folder)?;
-    // In a pod each Secret is a folder of its own; here one folder has them all.
+    // In a pod each Secret has its own folder; here one folder holds all of them.
     let secrets = lint::secret_folders(objects);
     let here =
         |text: &str| secrets.iter().fold(text.to_owned(), |text, at| text.replace(at, &folder.to_string_lossy()));
@@ -34,7 +34,7 @@ pub(super) fn starts(objects: &[Value], folder: &Path) -> Result<()> {
     run::check(&mut check).context("the configuration is refused")
 }
 
-/// Those of these paths that a node answers on its admin port, whatever it says.
+/// Returns those of `paths` for which a node's admin port does not return 404.
 pub(super) fn answers(paths: BTreeSet<&str>) -> Result<Vec<String>> {
     let (port, admin) = (server::free_port()?, server::free_port()?);
     let data = run::target().join("k8s/asked");
@@ -51,7 +51,7 @@ pub(super) fn answers(paths: BTreeSet<&str>) -> Result<Vec<String>> {
     Ok(answered)
 }
 
-/// Files by the names that `docs/how-to/kubernetes.md` gives them in Secrets, with content of the right kind.
+/// Creates valid key and certificate files with the names that the Kubernetes guide uses in Secrets.
 fn make_secrets(folder: &Path) -> Result<()> {
     if folder.exists() {
         std::fs::remove_dir_all(folder)?;
@@ -60,13 +60,13 @@ fn make_secrets(folder: &Path) -> Result<()> {
     for name in ["cluster.key", "jwt.key", "publish.key", "admin.key"] {
         let file = folder.join(name);
         std::fs::write(&file, format!("only-for-checking-the-configuration:{name}"))?;
-        // As `defaultMode` has it in a pod: not for everybody.
+        // Not world-readable, like the Secret's `defaultMode` in a pod.
         std::fs::set_permissions(&file, Permissions::from_mode(0o440))?;
     }
     let make = "req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -days 30 -subj /CN=starling -out tls.crt";
     let mut openssl = run::command("openssl");
     openssl.args(make.split(' ')).args(["-keyout", "tls.key"]).current_dir(folder);
-    run::check(openssl.stderr(Stdio::null())).context("cannot make a certificate")
+    run::check(openssl.stderr(Stdio::null())).context("cannot create a certificate")
 }
 
 /// The container's variables as the kubelet would set them for the first pod.
@@ -78,7 +78,7 @@ fn environment(container: &Value) -> Vec<(String, String)> {
             Some("status.podIP") => "10.0.0.1".to_owned(),
             _ => variable["value"].as_str().unwrap_or_default().to_owned(),
         };
-        // `$(NAME)` stands for a variable that was written before.
+        // `$(NAME)` refers to a variable that was defined earlier.
         let value = set.iter().fold(value, |value, (name, known)| value.replace(&format!("$({name})"), known));
         set.push((variable["name"].as_str().unwrap_or_default().to_owned(), value));
     }

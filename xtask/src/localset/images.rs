@@ -1,7 +1,8 @@
-//! Images for the local cluster: built from the Dockerfile by buildah, and unpacked where pods can run from.
+//! Builds the images for localset from the Dockerfile with buildah, and unpacks them so that pods can run from them.
 //!
-//! Invariants: everything is below one folder, whatever is configured on this machine; `images.json` says where which image is
-//! and what it was built from, so that the same is not built twice; what a running cluster uses is not removed.
+//! Invariants: all files are below one folder, regardless of the machine's container configuration; `images.json`
+//! records each image's location and source, so an unchanged image is not rebuilt; images of a running cluster are not
+//! removed.
 
 use crate::{image, run};
 use anyhow::{Context as _, Result, bail};
@@ -9,22 +10,22 @@ use serde_json::{Value, json};
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-/// See the module.
+/// The image store in localset's directory.
 pub(super) struct Images {
     dir: PathBuf,
-    /// By name.
+    /// The content of `images.json`: the images by name.
     known: Value,
 }
 
 impl Images {
-    /// Those in this folder of localset.
+    /// Opens the store in localset's directory.
     pub(super) fn open(dir: &Path) -> Result<Images> {
         let text = std::fs::read(dir.join("images.json")).ok();
         let known = text.map_or(Ok(json!({})), |text| serde_json::from_slice(&text)).context("images.json")?;
         Ok(Images { dir: dir.to_owned(), known })
     }
 
-    /// Makes sure that there is an image of this server, and that each of these names means it.
+    /// Builds an image of this server binary, unless it exists, and tags it with each of `names`.
     pub(super) fn build(mut self, server: &Path, names: &[&str]) -> Result<()> {
         let meta = server.metadata()?;
         let made_of = json!([server, meta.len(), format!("{:?}", meta.modified()?)]);
@@ -32,7 +33,7 @@ impl Images {
             return Ok(());
         }
         if !self.dir.join("localset.sock").exists() {
-            // Nobody runs from the old ones.
+            // No cluster is running, so the old images can be removed.
             run::output(&mut self.buildah(&["rm", "--all"]))?;
             run::output(&mut self.buildah(&["rmi", "--all", "--force"]))?;
             self.known = json!({});
@@ -70,7 +71,7 @@ impl Images {
     }
 }
 
-/// A debug build is no static binary: the loader and the libraries that it asks for go with it.
+/// Copies the dynamic loader and the shared libraries into the image, because a debug build is not static.
 fn bring_libraries(server: &Path, root: &Path) -> Result<()> {
     let list = run::output(run::command("ldd").arg(server))?;
     let files: Vec<&str> = list.split_whitespace().filter(|word| word.starts_with('/')).collect();

@@ -1,42 +1,43 @@
-//! `cargo xtask sim slot`: whole clusters of slot machines from seeds, and with `--bugs` the same with one mistake at a time.
+//! `cargo xtask sim slot`: simulates clusters of slot state machines from seeds, with `--bugs` also with one injected
+//! bug at a time.
 //!
-//! Invariant: what is played are the tests of `mesh`, so CI and this command judge alike.
+//! Invariant: the simulations are tests of `mesh`, so CI and this command apply the same checks.
 
 use crate::plant::{self, Copy};
 use crate::run;
 use anyhow::{Result, bail};
 use clap::Args;
 
-/// The test that plays the seeds which its environment names.
+/// The test that runs the seeds named in its environment.
 const EXPLORE: &str = "slot::tests::storm::runs::explore";
 
-/// Which runs, and which seeds of them.
+/// Options of `cargo xtask sim slot`.
 #[derive(Args)]
 pub(crate) struct Runs {
-    /// One run by its name, as a failing seed prints it; all of them otherwise.
+    /// Only the run with this name, as printed for a failing seed [default: all].
     #[arg(long, default_value = "")]
     run: String,
     /// The first seed.
     #[arg(long, default_value_t = 1)]
     first: u64,
-    /// How many seeds of each run.
+    /// Number of seeds per run.
     #[arg(long, default_value_t = 20)]
     seeds: u64,
-    /// Build with optimisation: for many seeds.
+    /// Build with optimisation, which pays off for many seeds.
     #[arg(long)]
     release: bool,
     /// Lines of the trace that a failing seed prints.
     #[arg(long, default_value_t = 400)]
     lines: u64,
-    /// Plant the mistakes of mesh/slot-bugs instead, one at a time in a copy of the tree; each must break a promise.
+    /// Inject the bugs of mesh/slot-bugs one at a time into a copy of the tree; each must violate an invariant.
     #[arg(long)]
     bugs: bool,
-    /// Of the mistakes only those whose name contains this.
+    /// Only bugs whose name contains this.
     #[arg(long, default_value = "", requires = "bugs")]
     only: String,
 }
 
-/// True when every promise held, or every mistake was found.
+/// Runs the simulation. Returns true if every invariant held or, with `--bugs`, every bug was found.
 pub(crate) fn command(options: &Runs) -> Result<bool> {
     if options.bugs {
         return plant::hunt("mesh/slot-bugs", &options.only, |copy, run| explore(copy, run, options.seeds));
@@ -54,7 +55,7 @@ pub(crate) fn command(options: &Runs) -> Result<bool> {
     Ok(run::tee(&mut cargo)?.success)
 }
 
-/// The first line of what the simulator says against it, or how the test fails that is named by its path.
+/// Runs a simulation, or a unit test if `which` is a path, in the copy. Returns the first violation, if any.
 fn explore(copy: &Copy, which: &str, seeds: u64) -> Result<Option<String>> {
     if which.contains("::") {
         return plant::unit_fails(copy, "mesh", which);

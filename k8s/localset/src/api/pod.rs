@@ -1,6 +1,6 @@
-//! What a template says of its pods.
+//! The fields of a pod template.
 //!
-//! Invariant: as for all of `api`, a field is honoured, named as one that changes nothing here, or refused.
+//! Invariant: as in all of `api`, a field is implemented, listed as having no effect, or rejected.
 
 use std::collections::BTreeMap;
 

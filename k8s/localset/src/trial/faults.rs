@@ -1,6 +1,7 @@
-//! Trials in which something breaks.
+//! Trials that inject a fault.
 //!
-//! Invariant: what is promised is the loss of one pod of a whole cluster, so nothing is struck before it is whole with its clients.
+//! Invariant: the guarantees cover the loss of one pod from a healthy cluster, so a fault is injected only after the
+//! cluster is healthy under load.
 
 use std::collections::BTreeSet;
 use std::path::Path;
@@ -17,16 +18,16 @@ use crate::arena::{Arena, Crowd, until};
 use crate::command;
 use crate::network::HUB;
 
-/// How long a pod is cut off: until the others have given it up, and some more.
+/// The duration of the partition, which is long enough for the other nodes to declare the pod down.
 const CUT: Duration = Duration::from_secs(10);
-/// What the others need to notice an end.
+/// The time for the other nodes to detect an exit.
 const NOTICE: Duration = Duration::from_secs(1);
-/// How long Redis is away.
+/// How long Redis is down.
 const AWAY: Duration = Duration::from_secs(3);
-/// What the kernel kills first, whoever has more memory.
+/// The `oom_score_adj` that makes the kernel kill a process first, regardless of memory use.
 const FIRST_TO_GO: &str = "1000";
 
-/// See [`super::Trial::Kill`].
+/// Kills two pods' processes in turn, and checks that each is restarted once.
 pub(crate) async fn kill(dir: &Path, crowd: Crowd) -> Result<bool> {
     let mut arena = Arena::open(dir, "crowd", crowd).await?;
     arena.whole().await?;
@@ -38,39 +39,40 @@ pub(crate) async fn kill(dir: &Path, crowd: Crowd) -> Result<bool> {
         sleep(NOTICE).await;
         let what = format!("kill -9 of {}, which the kubelet starts again", pod.name);
         arena.end(round, Fault { what, ..fault }).await?;
-        arena.rounds.demand(&format!("{} was started again, once", pod.name), pod.restarts.get() == 1);
+        arena.rounds.demand(&format!("{} was restarted once", pod.name), pod.restarts.get() == 1);
     }
     arena.finish().await
 }
 
-/// See [`super::Trial::Memory`].
+/// Fills a pod's memory until the kernel kills its process, and checks that it is restarted once.
 pub(crate) async fn memory(dir: &Path, crowd: Crowd) -> Result<bool> {
     let mut arena = Arena::open(dir, "crowd", crowd).await?;
     arena.whole().await?;
     let round = arena.begin().await?;
     arena.whole().await?;
     let (fault, pod) = (Fault::now(&arena.rounds.rooms()), arena.cluster.pod(1)?);
-    let group = pod.group.as_ref().context("the pod has no limit of memory")?;
+    let group = pod.group.as_ref().context("the pod has no memory limit")?;
     let before = group.kills()?;
     pod.expect_end();
     std::fs::write(pod.folder()?.join("oom_score_adj"), FIRST_TO_GO)?;
-    // It takes what the node leaves, too, and is killed next.
-    timeout(WATCH, group.filler().kill_on_drop(true).status()).await.context("the memory does not become full")??;
+    // The filler goes on to take the memory that the node freed, and is killed next.
+    timeout(WATCH, group.filler().kill_on_drop(true).status())
+        .await
+        .context("the memory limit was not reached in time")??;
     sleep(NOTICE).await;
     let (killed, restarts) = (group.kills()? - before, pod.restarts.get());
-    let what = format!(
-        "the kernel killed {killed} processes at the memory limit, and the pod was started {restarts} time again"
-    );
+    let what = format!("the kernel killed {killed} processes at the memory limit; restarts of the pod: {restarts}");
     arena.rounds.demand(&what, killed >= 2 && restarts == 1);
     arena.end(round, Fault { what: format!("the memory of {} was full", pod.name), ..fault }).await?;
     arena.finish().await
 }
 
-/// See [`super::Trial::Cut`].
+/// Partitions one of three pods from the others, then restores the network.
 pub(crate) async fn cut(dir: &Path, crowd: Crowd) -> Result<bool> {
     let mut arena = Arena::open(dir, "crowd", Crowd { ways: 3, ..crowd }).await?;
     arena.whole().await?;
-    // Clients have to be on a known side, so that they go to the pods themselves. Both sides write to half of the rooms.
+    // Clients connect directly to pods, so that their side of the partition is known. Both sides write to half of the
+    // rooms.
     let (mut doors, alone) = (arena.pods(), 2);
     doors.sort_by(|one, other| one.name.cmp(&other.name));
     let apart = doors.get(alone).map(|door| door.name.clone());
@@ -82,12 +84,12 @@ pub(crate) async fn cut(dir: &Path, crowd: Crowd) -> Result<bool> {
     command::partition(&arena.cluster, &["0,1", "2"].map(str::to_owned))?;
     sleep(CUT).await;
     command::heal(&arena.cluster)?;
-    let what = format!("one of three pods cut off for {} s", CUT.as_secs());
+    let what = format!("one of three pods partitioned for {} s", CUT.as_secs());
     arena.end(round, Fault { what, split, apart, ..fault }).await?;
     arena.finish().await
 }
 
-/// See [`super::Trial::Redis`].
+/// Restarts Redis, and checks that the bridge reconnects while the pods stay ready.
 pub(crate) async fn redis(dir: &Path, crowd: Crowd) -> Result<bool> {
     let mut arena = Arena::open(dir, "redis", crowd).await?;
     let mut redis = serve_redis()?;
@@ -98,7 +100,7 @@ pub(crate) async fn redis(dir: &Path, crowd: Crowd) -> Result<bool> {
     redis.kill().await?;
     let noticed = bridged(&arena, 0.0).await;
     sleep(AWAY).await;
-    let first = told(&arena).await.context("a pod does not say what it told Redis")?;
+    let first = told(&arena).await.context("a pod does not report its messages to Redis")?;
     redis = serve_redis()?;
     let again = bridged(&arena, 1.0).await;
     let goes_on = until(WATCH, async || told(&arena).await.is_some_and(|told| told > first)).await.is_some();
@@ -106,16 +108,16 @@ pub(crate) async fn redis(dir: &Path, crowd: Crowd) -> Result<bool> {
     let rounds = &mut arena.rounds;
     rounds.demand("every pod is connected to Redis", connected);
     rounds.demand("every pod notices that Redis is gone", noticed);
-    rounds.demand("every pod finds it again", again);
-    rounds.demand(&format!("it is told what clients publish: {first} messages before, {last} until now"), goes_on);
-    rounds.demand("no pod was out of service for it", in_service);
-    arena.end(round, Fault { what: format!("Redis was away for {} s", AWAY.as_secs()), ..fault }).await?;
+    rounds.demand("every pod reconnects to Redis", again);
+    rounds.demand(&format!("publishes reach Redis again: {first} messages before, {last} now"), goes_on);
+    rounds.demand("all pods stayed ready", in_service);
+    arena.end(round, Fault { what: format!("Redis was down for {} s", AWAY.as_secs()), ..fault }).await?;
     let passed = arena.finish().await?;
     redis.kill().await?;
     Ok(passed)
 }
 
-/// A Redis where the overlay looks for it.
+/// Starts a Redis at the address that the overlay configures.
 fn serve_redis() -> Result<Child> {
     let mut server = Command::new("redis-server");
     server.args(["--bind", &HUB.to_string(), "--port", "6379", "--protected-mode", "no"]);
@@ -123,12 +125,12 @@ fn serve_redis() -> Result<Child> {
     server.spawn().context("cannot start redis-server")
 }
 
-/// Waits until every pod says so of its connection to Redis; false if that takes too long.
+/// Waits until `starling_bridge_up` equals `up` on every pod. Returns false on timeout.
 async fn bridged(arena: &Arena, up: f64) -> bool {
     arena.until("starling_bridge_up", |figure| (figure - up).abs() < 0.5, WATCH).await.is_some()
 }
 
-/// Messages that pods told Redis; `None` while one of them does not say.
+/// The number of messages that all pods have sent to Redis; `None` if a pod does not reply.
 async fn told(arena: &Arena) -> Option<f64> {
     let told = arena.figures("starling_bridge_messages_total{direction=\"sent\"}").await?;
     Some(told.into_values().sum())

@@ -1,6 +1,6 @@
-//! Trials in which the number or the image of the pods changes.
+//! Trials that change the number or the image of the pods.
 //!
-//! Invariant: clients move to new pods before these go again, so that there is somebody to send away.
+//! Invariant: clients are rebalanced onto new pods before those are removed, so that the removal has clients to drain.
 
 use std::path::Path;
 use std::time::Duration;
@@ -11,23 +11,23 @@ use tokio::time::{Instant, sleep};
 
 use crate::arena::{Arena, Crowd, PATIENCE, until};
 
-/// What is promised of a cold start.
+/// The time limit for a cold start.
 const COLD_MAX: Duration = Duration::from_secs(10);
-/// How many pods there are to begin with.
+/// The initial number of pods.
 const BASE: u32 = 3;
-/// The last client that was sent away comes back within this.
+/// The time within which a drained client reconnects.
 const RETURN: Duration = Duration::from_secs(3);
-/// How long pods may disagree about who owns what.
+/// How long the pods may take to agree on slot ownership.
 const AGREE: Duration = Duration::from_secs(10);
-/// All slots of a cluster.
+/// The number of slots in a cluster.
 const SLOTS: f64 = 4096.0;
-/// A pod has its share of them if it is no further from the mean than this part of it.
+/// The largest allowed deviation of a pod's slot count from the mean, as a fraction.
 const SHARE: f64 = 0.25;
-/// The crowd of the autoscaler's trial, and the pods that it asks for; half of it goes home.
+/// The clients in the autoscaler trial, half of which leave later. They need `GROWN` pods.
 const GUESTS: usize = 100;
 const GROWN: u32 = 5;
 
-/// See [`super::Trial::Short`].
+/// Adds one pod and removes it again, under load.
 pub(crate) async fn short(dir: &Path, crowd: Crowd) -> Result<bool> {
     let mut arena = Arena::open(dir, "crowd", crowd).await?;
     println!("{BASE} pods are one cluster after {:.1} s", arena.whole().await?.as_secs_f64());
@@ -39,9 +39,9 @@ pub(crate) async fn short(dir: &Path, crowd: Crowd) -> Result<bool> {
     arena.finish().await
 }
 
-/// See [`super::Trial::Cold`].
+/// Measures how long three and five pods with empty volumes take to form a cluster.
 pub(crate) async fn cold(dir: &Path, crowd: Crowd) -> Result<bool> {
-    // Whoever puts up with longer pauses has a build or a machine that starts slowly, too.
+    // A higher pause limit indicates a slow build or machine, which also starts slowly.
     let most = COLD_MAX.max(Duration::from_millis(crowd.pause_max));
     let mut begun = Instant::now();
     let mut arena = Arena::open(dir, "crowd", crowd).await?;
@@ -56,18 +56,18 @@ pub(crate) async fn cold(dir: &Path, crowd: Crowd) -> Result<bool> {
         arena.whole().await?;
         let took = begun.elapsed();
         let what = format!(
-            "{pods} pods with empty volumes are ready and one cluster {:.1} s after they were asked for, at most {}",
+            "{pods} pods with empty volumes formed a cluster in {:.1} s, at most {}",
             took.as_secs_f64(),
             most.as_secs()
         );
         arena.rounds.demand(&what, took <= most);
     }
-    // Only now: what clients wrote to the first pods went with their volumes.
-    arena.visit("clients of pods that began with nothing").await?;
+    // Clients run only now, because messages written to the first pods would have been deleted with their volumes.
+    arena.visit("no fault, after a cold start").await?;
     arena.finish().await
 }
 
-/// See [`super::Trial::Scale`].
+/// Scales from three pods to five, to three and to five, and checks slot shares, volumes and the reconnect rate.
 pub(crate) async fn scale(dir: &Path, crowd: Crowd) -> Result<bool> {
     let mut arena = Arena::open(dir, "crowd", crowd).await?;
     arena.whole().await?;
@@ -75,26 +75,26 @@ pub(crate) async fn scale(dir: &Path, crowd: Crowd) -> Result<bool> {
     let (round, fault) = (arena.begin().await?, Fault::now(&arena.rounds.rooms()));
     grow(&mut arena, BASE + 2).await?;
     println!("{}", arena.rebalance().await?);
-    // What the others were moved for is over before the next are.
+    // Let the rebalanced clients reconnect before the scale-down moves more.
     sleep(RETURN).await;
-    let clients = arena.figures("starling_connections").await.context("a pod does not say how many clients it has")?;
+    let clients = arena.figures("starling_connections").await.context("a pod does not report its connections")?;
     let (leaving, from) = (clients.range(BASE..).map(|(_, count)| count).sum::<f64>(), now_ns());
     grow(&mut arena, BASE).await?;
     sleep(RETURN).await;
     let away = from..now_ns();
     let kept = arena.has_volume(BASE) && arena.has_volume(BASE + 1);
-    arena.rounds.demand("the volumes of pods that went are kept", kept);
+    arena.rounds.demand("the volumes of removed pods are kept", kept);
     grow(&mut arena, BASE + 2).await?;
     let seen = arena.end(round, Fault { what: "3 pods, 5, 3, 5 on the old volumes".to_owned(), ..fault }).await?;
     let (most, bound) = (seen.fullest_second(&away), fullest_second_max(leaving, window(&arena)?));
     let what =
-        format!("{leaving} clients were on pods that went; {most} came back in the fullest second, bound {bound:.0}");
+        format!("{leaving} clients were on removed pods; at most {most} reconnected in one second, limit {bound:.0}");
     arena.rounds.demand(&what, leaving > 0.0 && most > 0 && count(most) <= bound);
     returns(&seen);
     arena.finish().await
 }
 
-/// Scales, and waits until all is well and every pod has its share.
+/// Scales, and waits until the cluster is healthy and every pod has its share of the slots.
 async fn grow(arena: &mut Arena, pods: u32) -> Result<()> {
     let begun = Instant::now();
     arena.cluster.scale(pods);
@@ -105,7 +105,7 @@ async fn grow(arena: &mut Arena, pods: u32) -> Result<()> {
     Ok(())
 }
 
-/// Judges whether all slots have an owner and every pod its share.
+/// Checks that every slot has an owner and every pod has its share.
 async fn slots(arena: &mut Arena) {
     let mean = SLOTS / f64::from(arena.cluster.replicas());
     let near = |owned: f64| (owned - mean).abs() <= mean * SHARE;
@@ -115,7 +115,7 @@ async fn slots(arena: &mut Arena) {
     arena.rounds.demand(&format!("each pod has its share of {SLOTS} slots: {owned:?}"), held && all);
 }
 
-/// See [`super::Trial::Roll`].
+/// Updates all pods to another image under load, and checks the reconnect rate.
 pub(crate) async fn roll(dir: &Path, crowd: Crowd) -> Result<bool> {
     let mut arena = Arena::open(dir, "crowd", crowd).await?;
     arena.cluster.settled(PATIENCE).await?;
@@ -123,16 +123,16 @@ pub(crate) async fn roll(dir: &Path, crowd: Crowd) -> Result<bool> {
     let (round, fault) = (arena.begin().await?, Fault::now(&arena.rounds.rooms()));
     let objects = arena.cluster.objects();
     let next = format!("{}-next", objects.revision.container().image);
-    let clients = arena.figures("starling_connections").await.context("a pod does not say how many clients it has")?;
+    let clients = arena.figures("starling_connections").await.context("a pod does not report its connections")?;
     let begun = Instant::now();
     arena.cluster.apply(objects.rolled(Some(&next), 0)?)?;
     arena.cluster.settled(PATIENCE).await?;
     let took = begun.elapsed();
     let seen = arena.end(round, Fault { what: format!("all pods run {next}"), ..fault }).await?;
     let (spec, window) = (&objects.set.spec, window(&arena)?);
-    // The fullest pod has no more than all of them.
+    // The total number of clients is an upper bound for the clients of one pod.
     let (most, bound) = (seen.returns().fullest_second, fullest_second_max(clients.into_values().sum(), window));
-    let what = format!("{most} clients came back in the fullest second, bound {bound:.0}");
+    let what = format!("at most {most} clients reconnected in one second, limit {bound:.0}");
     arena.rounds.demand(&what, most > 0 && count(most) <= bound);
     returns(&seen);
     let pre_stop = objects.revision.container().lifecycle.pre_stop.as_ref().map_or(0, |stop| stop.sleep.seconds);
@@ -145,36 +145,36 @@ pub(crate) async fn roll(dir: &Path, crowd: Crowd) -> Result<bool> {
     arena.finish().await
 }
 
-/// See [`super::Trial::Hpa`].
+/// Checks that the autoscaler adds pods for the clients, and removes them when half of the clients leave.
 pub(crate) async fn hpa(dir: &Path, crowd: Crowd) -> Result<bool> {
     let mut arena = Arena::open(dir, "hpa", Crowd { clients: GUESTS, ..crowd }).await?;
     arena.whole().await?;
     let (round, fault) = (arena.begin().await?, Fault::now(&arena.rounds.rooms()));
     let grown = reaches(&arena, GROWN).await;
-    arena.rounds.demand(&format!("{GUESTS} clients and a few with 25 for each pod make {GROWN} of {BASE}"), grown);
+    arena.rounds.demand(&format!("about {GUESTS} clients at 25 per pod scale {BASE} pods to {GROWN}"), grown);
     arena.whole().await?;
     println!("{}", arena.rebalance().await?);
     sleep(RETURN).await;
     let from = now_ns();
     round.farewell();
     let shrunk = reaches(&arena, BASE).await;
-    arena.rounds.demand(&format!("half of them go home, and {BASE} pods are left"), shrunk);
+    arena.rounds.demand(&format!("half of the clients leave, and {BASE} pods remain"), shrunk);
     sleep(RETURN).await;
     let away = from..now_ns();
-    let seen = arena.end(round, Fault { what: "as many pods as the clients need".to_owned(), ..fault }).await?;
+    let seen = arena.end(round, Fault { what: "autoscaling".to_owned(), ..fault }).await?;
     let moved = seen.fullest_second(&away);
-    arena.rounds.demand("clients that stayed were moved off the pods that went", moved > 0);
+    arena.rounds.demand("the remaining clients were moved off the removed pods", moved > 0);
     returns(&seen);
     arena.finish().await
 }
 
-/// Waits until exactly so many pods run, by whomever they were asked for; false if that takes too long.
+/// Waits until exactly `pods` pods are wanted and running. Returns false on timeout.
 async fn reaches(arena: &Arena, pods: u32) -> bool {
     let there = async || arena.cluster.replicas() == pods && arena.cluster.is_settled();
     until(PATIENCE, there).await.is_some()
 }
 
-/// Seconds over which a pod that goes sends its clients away.
+/// The drain window of the pods, in seconds.
 fn window(arena: &Arena) -> Result<u32> {
     let objects = arena.cluster.objects();
     let mut variables = objects.revision.container().env.iter();
@@ -182,8 +182,8 @@ fn window(arena: &Arena) -> Result<u32> {
     window.and_then(|window| window.value.as_ref()?.strip_suffix('s')?.parse().ok()).context("no drain window is set")
 }
 
-/// How many of so many clients that are sent away within `window` seconds may come back in one: half as many again as the mean,
-/// which docs/explanation/one-stop.md promises, and what chance adds where they are few.
+/// The most reconnects allowed in one second when `clients` are drained over `window` seconds: 1.5 times the mean,
+/// which is the documented limit, plus three standard deviations.
 fn fullest_second_max(clients: f64, window: u32) -> f64 {
     let mean = clients / f64::from(window.max(1));
     1.5 * mean + 3.0 * mean.sqrt()
@@ -196,7 +196,7 @@ fn count(number: usize) -> f64 {
 fn returns(seen: &Evidence) {
     let returns = seen.returns();
     println!(
-        "{} clients came back, at most {} in a second; away for {} ms at p50, {} at p99",
+        "{} reconnects, at most {} in a second; outages of {} ms at p50, {} at p99",
         returns.count, returns.fullest_second, returns.outage_p50, returns.outage_p99
     );
 }

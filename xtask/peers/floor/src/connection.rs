@@ -1,6 +1,6 @@
-//! One connection: the HTTP upgrade, masked frames in, whole frames out.
+//! One WebSocket connection: the HTTP upgrade, reading masked frames, and writing pre-encoded frames.
 //!
-//! What the socket does not take at once waits in `pending` and leaves when the socket can be written again.
+//! Bytes that the socket does not accept at once are buffered in `pending` until it is writable again.
 
 use std::io::{ErrorKind, Read as _, Write as _};
 use std::net::TcpStream;
@@ -9,16 +9,16 @@ use memchr::memmem;
 
 use crate::room::put_text;
 
-/// A client of the load test sends far less than this at a time.
+/// The limit on unparsed input. A load test client sends far less at a time.
 const REST_MAX: usize = 1 << 20;
-/// A member this far behind is cut.
+/// The limit on buffered output. A member that is further behind is disconnected.
 const PENDING_MAX: usize = 64 << 20;
 
-/// The answer to every upgrade, with the open packet behind it. The load test does not check the key, so none is made.
+/// The response to every upgrade request. It has no accept key, because the load test does not check it.
 const WELCOME: &[u8] = b"HTTP/1.1 101 Switching Protocols\r\nUpgrade: websocket\r\nConnection: Upgrade\r\n\r\n";
 const OPEN: &[u8] = br#"0{"sid":"floor","upgrades":[],"pingInterval":25000,"pingTimeout":20000,"maxPayload":1000000}"#;
 
-/// What a client wants.
+/// A request from a client.
 #[derive(Debug, PartialEq, Eq)]
 pub enum Request {
     /// `42<id>["join","<room>"]`
@@ -37,7 +37,7 @@ pub enum Request {
     },
 }
 
-/// One client.
+/// A client connection and its buffers.
 #[derive(Debug)]
 pub struct Connection {
     stream: TcpStream,
@@ -48,12 +48,12 @@ pub struct Connection {
 }
 
 impl Connection {
-    /// A fresh non-blocking connection.
+    /// Wraps a newly accepted non-blocking stream.
     pub fn new(stream: TcpStream) -> Connection {
         Connection { stream, upgraded: false, rest: Vec::new(), pending: Vec::new(), broken: false }
     }
 
-    /// Everything the client asked for since the last time; `None` when it has gone.
+    /// Reads all available requests. Returns `None` if the connection is closed or broken.
     pub fn read(&mut self, scratch: &mut [u8]) -> Option<Vec<Request>> {
         let mut requests = Vec::new();
         loop {
@@ -78,7 +78,7 @@ impl Connection {
         self.write(&frame);
     }
 
-    /// Writes bytes, keeping what the socket does not take.
+    /// Writes bytes, and buffers those that the socket does not accept.
     pub fn write(&mut self, bytes: &[u8]) {
         if !self.pending.is_empty() {
             self.broken |= self.pending.len() > PENDING_MAX;
@@ -91,7 +91,7 @@ impl Connection {
         }
     }
 
-    /// The socket can be written again.
+    /// Writes buffered bytes after the socket has become writable.
     pub fn flush(&mut self) {
         while !self.pending.is_empty() {
             match self.stream.write(&self.pending) {
@@ -143,7 +143,7 @@ fn unmask(bytes: &[u8]) -> Option<(Vec<u8>, usize)> {
     Some((masked.iter().zip(mask.iter().cycle()).map(|(byte, mask)| byte ^ mask).collect(), end))
 }
 
-/// The load test escapes nothing, so quotes are all there is to look for.
+/// Parses a request by splitting at quotes, which works because the load test sends no escapes.
 fn request(packet: &[u8]) -> Option<Request> {
     let text = std::str::from_utf8(packet).ok()?.strip_prefix("42")?;
     let fields: Vec<&str> = text.split('"').collect();

@@ -1,11 +1,11 @@
-//! The floor: the least a server can do to deliver a message to every member of a room.
+//! The baseline server of the benchmarks: the minimum work needed to deliver a message to every member of a room.
 //!
-//! One thread, one readiness queue, one pre-encoded frame. It speaks just enough Socket.IO for the load test's
-//! `emit:join,publish` dialect and nothing else: no heartbeat, no checks, no answer to the WebSocket key. Its figures are
-//! what the kernel costs; a real server is compared with them and not with zero.
+//! It has one thread, one epoll instance and one pre-encoded frame per message. It implements just enough Socket.IO for
+//! the load test's `emit:join,publish` dialect: no heartbeats, no validation, no WebSocket accept key. Its results show
+//! the kernel's cost, which is the lower bound for a real server.
 //!
 //! - Without `--coalesce`: one `write(2)` per delivery.
-//! - With it: all frames of one turn (one wait for events) leave for a member in one `write(2)`.
+//! - With `--coalesce`: one `write(2)` per member for all frames of one event loop iteration.
 
 mod connection;
 mod room;
@@ -24,29 +24,29 @@ use socket2::{Domain, Socket, Type};
 use connection::{Connection, Request};
 use room::Room;
 
-/// Connections that may wait to be accepted.
+/// The listen backlog.
 const BACKLOG: i32 = 4096;
-/// Events taken from the kernel at a time.
+/// The maximum number of events per `epoll_wait`.
 const EVENTS_MAX: usize = 1024;
-/// What one read takes at most.
+/// The size of the read buffer.
 const SCRATCH: usize = 64 * 1024;
-/// How the queue calls the listener.
+/// The epoll token of the listener.
 const LISTENER: u64 = u64::MAX;
 
-/// The least a server can do.
+/// A minimal room server, used as a benchmark baseline.
 #[derive(Debug, Parser)]
 struct Args {
     /// Address to listen on.
     #[arg(long)]
     listen: SocketAddr,
-    /// Write everything a turn has for a member at once.
+    /// Write all frames of one event loop iteration to a member at once.
     #[arg(long)]
     coalesce: bool,
 }
 
 fn main() -> anyhow::Result<()> {
     let args = Args::parse();
-    rlimit::increase_nofile_limit(u64::MAX).context("limit of open files")?;
+    rlimit::increase_nofile_limit(u64::MAX).context("cannot raise the limit of open files")?;
     let socket = Socket::new(Domain::for_address(args.listen), Type::STREAM, None)?;
     socket.set_reuse_address(true)?;
     socket.bind(&args.listen.into()).with_context(|| format!("cannot bind {}", args.listen))?;
@@ -61,7 +61,7 @@ struct Server {
     epoll: OwnedFd,
     listener: TcpListener,
     coalesce: bool,
-    /// By token; a closed one leaves a hole that is not filled again.
+    /// Connections by epoll token. The slot of a closed connection is not reused.
     connections: Vec<Option<Connection>>,
     rooms: BTreeMap<String, Room>,
     scratch: Vec<u8>,
@@ -146,7 +146,7 @@ impl Server {
         }
     }
 
-    /// Everything the turn brought, to every member in one write.
+    /// Writes the frames coalesced in this iteration, with one write per member.
     fn end_turn(&mut self) {
         for room in self.rooms.values_mut().filter(|room| !room.turn.is_empty()) {
             for member in &room.members {

@@ -1,16 +1,16 @@
-//! A room: who is in it, and what this turn has for them.
+//! A room's members and its coalesced output, and the encoding of frames.
 
-/// Members, and the frames of the turn when they are coalesced.
+/// The members of a room, and the frames coalesced in this event loop iteration.
 #[derive(Debug, Default)]
 pub struct Room {
-    /// Connections by token.
+    /// The epoll tokens of the members.
     pub members: Vec<usize>,
     /// Frames not yet written.
     pub turn: Vec<u8>,
 }
 
 impl Room {
-    /// Adds the frame of one message to the turn.
+    /// Appends the frame of one message to the coalesced output.
     pub fn put(&mut self, payload: &[u8]) {
         self.turn.extend_from_slice(&frame(payload));
     }

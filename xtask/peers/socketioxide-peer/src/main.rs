@@ -13,7 +13,7 @@ use socketioxide::extract::{AckSender, Data, SocketRef};
 use socketioxide_redis::drivers::redis::redis_client;
 use socketioxide_redis::{RedisAdapter, RedisAdapterCtr};
 
-/// Connections that may wait to be accepted.
+/// The listen backlog.
 const BACKLOG: i32 = 4096;
 
 /// A room server made with socketioxide.
@@ -22,7 +22,7 @@ struct Args {
     /// Address to listen on.
     #[arg(long)]
     listen: SocketAddr,
-    /// A Redis to share rooms with others through, as redis://host:port.
+    /// The Redis through which servers share rooms, as redis://host:port.
     #[arg(long)]
     redis: Option<String>,
 }
@@ -30,7 +30,7 @@ struct Args {
 #[tokio::main]
 async fn main() -> anyhow::Result<()> {
     let args = Args::parse();
-    rlimit::increase_nofile_limit(u64::MAX).context("limit of open files")?;
+    rlimit::increase_nofile_limit(u64::MAX).context("cannot raise the limit of open files")?;
     let app = match &args.redis {
         None => {
             let (layer, io) = SocketIo::new_layer();
@@ -54,11 +54,11 @@ async fn main() -> anyhow::Result<()> {
 async fn handle_connect<A: Adapter>(socket: SocketRef<A>) {
     socket.on("join", async |socket: SocketRef<A>, Data(room): Data<String>, ack: AckSender<A>| {
         socket.join(room);
-        // A client that has gone meanwhile needs no answer.
+        // Sending fails only if the client has disconnected.
         let _ = ack.send(&());
     });
     socket.on("publish", async |socket: SocketRef<A>, Data((room, payload)): Data<(String, String)>| {
-        // A member whose buffer is full misses the message; that is socketioxide's rule and part of its figures.
+        // socketioxide drops the message for a member whose buffer is full. The benchmark counts that as a loss.
         let _ = socket.within(room).emit("m", &payload).await;
     });
 }

@@ -1,11 +1,11 @@
-//! Rules about what components and samples add: an autoscaler, a network policy, a monitor, a way in.
+//! Rules for optional components and samples: autoscaler, network policy, pod monitor, ingress and routes.
 //!
-//! Invariant: what is not there breaks no rule.
+//! Invariant: an absent component violates no rule.
 
 use super::{Set, array, name};
 use serde_json::Value;
 
-/// The longest time an autoscaler may look back, in seconds; the API server refuses more.
+/// The longest stabilization window that the API server accepts, in seconds.
 const STABILIZATION_SECONDS_MAX: u64 = 3600;
 
 pub(super) fn autoscaler(set: &Set<'_>) -> Vec<String> {
@@ -13,22 +13,27 @@ pub(super) fn autoscaler(set: &Set<'_>) -> Vec<String> {
     for scaler in set.of("HorizontalPodAutoscaler") {
         let (of, spec) = (name(scaler), &scaler["spec"]);
         match set.workloads().find(|workload| spec["scaleTargetRef"]["name"] == name(workload)) {
-            None => findings.push(format!("`{of}` scales nothing that exists")),
+            None => findings.push(format!("the target of `{of}` does not exist")),
             Some(target) if !target["spec"]["replicas"].is_null() => {
-                findings.push(format!("`{}` says replicas too: every apply would set them back", name(target)));
+                findings.push(format!(
+                    "`{}` also sets replicas: every apply would reset the autoscaler's count",
+                    name(target)
+                ));
             }
             Some(_) => {}
         }
         for metric in array(&spec["metrics"]) {
             let wanted = metric["pods"]["metric"]["name"].as_str().unwrap_or_default();
             if !set.metrics.contains(&format!("`{wanted}`")) {
-                findings.push(format!("`{of}` asks for `{wanted}`, which no node serves"));
+                findings.push(format!("`{of}` uses `{wanted}`, which no node serves"));
             }
         }
         for way in ["scaleUp", "scaleDown"] {
             let window = spec["behavior"][way]["stabilizationWindowSeconds"].as_u64().unwrap_or(0);
             if window > STABILIZATION_SECONDS_MAX {
-                findings.push(format!("`{of}` looks back {window} s, at most {STABILIZATION_SECONDS_MAX} are allowed"));
+                findings.push(format!(
+                    "`{of}` has a stabilization window of {window} s, at most {STABILIZATION_SECONDS_MAX} are allowed"
+                ));
             }
         }
     }
@@ -41,7 +46,7 @@ pub(super) fn network(set: &Set<'_>) -> Vec<String> {
         let open: Vec<_> = array(&policy["spec"]["ingress"]).iter().flat_map(|rule| array(&rule["ports"])).collect();
         for port in set.containers().flat_map(|container| array(&container["ports"])) {
             if !open.iter().any(|open| open["port"] == port["name"] || open["port"] == port["containerPort"]) {
-                findings.push(format!("`{}` lets nobody reach port {}", name(policy), port["name"]));
+                findings.push(format!("`{}` blocks all traffic to port {}", name(policy), port["name"]));
             }
         }
     }
@@ -52,7 +57,9 @@ pub(super) fn monitor(set: &Set<'_>) -> Vec<String> {
     let ends = set.of("PodMonitor").flat_map(|monitor| {
         array(&monitor["spec"]["podMetricsEndpoints"]).iter().map(move |end| (name(monitor), &end["path"]))
     });
-    ends.filter(|(_, path)| **path != "/metrics").map(|(of, path)| format!("`{of}` asks for {path}")).collect()
+    ends.filter(|(_, path)| **path != "/metrics")
+        .map(|(of, path)| format!("`{of}` scrapes {path}, not /metrics"))
+        .collect()
 }
 
 pub(super) fn routes(set: &Set<'_>) -> Vec<String> {
@@ -75,5 +82,5 @@ pub(super) fn routes(set: &Set<'_>) -> Vec<String> {
         ports.any(|known| known["name"] == *port || known["port"] == *port)
     };
     let lost = ends.iter().filter(|(_, service, port)| !exists(service, port));
-    lost.map(|(of, service, port)| format!("`{of}` leads to {service}, port {port}, which is not there")).collect()
+    lost.map(|(of, service, port)| format!("`{of}` points to {service}, port {port}, which does not exist")).collect()
 }

@@ -1,30 +1,30 @@
-//! Rules about pods as others see them: what they are asked, how many of them may go, and what they are called.
+//! Rules for the pods' probes, disruption budget and labels.
 //!
-//! Invariant: which paths a node answers is said by a node, and not by a list here.
+//! Invariant: the valid probe paths are determined by querying a real node, not by a list in this file.
 
 use super::{Set, array, name};
 use serde_json::Value;
 
-/// What a pod can be asked by the kubelet.
+/// The kinds of probe that a container can have.
 pub(super) const PROBES: [&str; 3] = ["startupProbe", "readinessProbe", "livenessProbe"];
-/// By these labels people and tools find everything that belongs together.
+/// The recommended labels by which operators and tools find all objects of an application.
 const LABELS: [&str; 2] = ["app.kubernetes.io/name", "app.kubernetes.io/part-of"];
 
 pub(super) fn probes(set: &Set<'_>) -> Vec<String> {
     let probes = set.containers().flat_map(|container| PROBES.map(|probe| (probe, &container[probe])));
     let asked = probes.filter_map(|(probe, how)| Some((probe, path(how)?)));
     let lost = asked.filter(|(_, path)| !set.paths.iter().any(|known| known == path));
-    lost.map(|(probe, path)| format!("`{probe}` asks for {path}, which no node answers")).collect()
+    lost.map(|(probe, path)| format!("`{probe}` requests {path}, which no node serves")).collect()
 }
 
-/// Where a probe asks; `None` if it is none by HTTP.
+/// The path of a probe; `None` if it is not an HTTP probe.
 pub(super) fn path(probe: &Value) -> Option<&str> {
     let request = probe.get("httpGet")?;
     Some(request["path"].as_str().unwrap_or("/"))
 }
 
-/// A room has two copies: two pods that go at once may take both along, and a budget that lets none go keeps machines from being
-/// drained.
+/// Checks that exactly one pod may be unavailable. Two pods could hold both copies of a room, and zero would block node
+/// drains.
 pub(super) fn budget(set: &Set<'_>) -> Vec<String> {
     let mut findings = Vec::new();
     for budget in set.of("PodDisruptionBudget") {
@@ -36,8 +36,9 @@ pub(super) fn budget(set: &Set<'_>) -> Vec<String> {
                 _ => None,
             };
             if away != Some(1) {
-                let away = away.map_or_else(|| "an unclear number".to_owned(), |away| away.to_string());
-                findings.push(format!("`{}` lets {away} of {replicas} pods go at once, not one", name(budget)));
+                let away = away.map_or_else(|| "an unknown number".to_owned(), |away| away.to_string());
+                findings
+                    .push(format!("`{}` allows {away} of {replicas} pods to be unavailable, not one", name(budget)));
                 break;
             }
         }
@@ -45,7 +46,7 @@ pub(super) fn budget(set: &Set<'_>) -> Vec<String> {
     findings
 }
 
-/// How many pods there are, or the fewest and the most that an autoscaler makes.
+/// The fixed replica count, or the autoscaler's minimum and maximum.
 fn replicas(set: &Set<'_>) -> Vec<u64> {
     let scaled = set
         .of("HorizontalPodAutoscaler")
@@ -71,7 +72,7 @@ pub(super) fn labels(set: &Set<'_>) -> Vec<String> {
         );
     }
     for workload in set.workloads() {
-        // What pods are a part of may change; what selects them may not.
+        // Pods need only the name label: it is in the immutable selector, while `part-of` may change.
         look(
             format!("a pod of `{}`", name(workload)),
             &workload["spec"]["template"]["metadata"]["labels"],
@@ -81,7 +82,7 @@ pub(super) fn labels(set: &Set<'_>) -> Vec<String> {
     findings
 }
 
-/// Every path that the kubelet would ask pods of these objects for.
+/// The paths of all HTTP probes in these objects.
 pub(in super::super) fn asked(objects: &[Value]) -> impl Iterator<Item = &str> {
     let containers = super::pods(objects).flat_map(|pod| array(&pod["containers"]));
     containers.flat_map(|container| PROBES.map(|probe| &container[probe])).filter_map(path)

@@ -1,6 +1,6 @@
-//! One good set of objects, and one bad change to it per rule.
+//! One valid set of objects, and an invalid change to it for each rule.
 //!
-//! Invariant: the good set has no finding, so that what a change brings is that change's.
+//! Invariant: the valid set has no finding, so every finding is caused by the change.
 
 use super::*;
 use serde_json::json;
@@ -11,7 +11,7 @@ fn paths() -> [String; 1] {
     ["/livez".to_owned()]
 }
 
-/// What everything is called.
+/// The labels of every object.
 fn labels() -> Value {
     json!({"app.kubernetes.io/name": "starling", "app.kubernetes.io/part-of": "starling"})
 }
@@ -78,7 +78,7 @@ fn unlabelled() -> Vec<Value> {
     ]
 }
 
-/// The findings after the value at `place` of object number `object` became `value`.
+/// The findings after the value at JSON pointer `place` in object number `object` is replaced by `value`.
 fn after(object: usize, place: &str, value: Value) -> Vec<String> {
     let mut objects = good();
     *objects[object].pointer_mut(place).unwrap_or_else(|| panic!("nothing at {place}")) = value;
@@ -232,7 +232,7 @@ fn a_budget_that_lets_none_or_two_go_is_found() {
     assert!(one(&after(2, "/spec/maxUnavailable", json!(0)), pods::budget));
     assert!(one(&after(2, "/spec/maxUnavailable", json!(2)), pods::budget));
     assert!(one(&after(2, "/spec/maxUnavailable", json!("50%")), pods::budget));
-    // Two of three stay, and eight of ten would go.
+    // `minAvailable: 2` allows one of three pods to be unavailable, but eight of ten.
     let mut objects = good();
     objects[2]["spec"]["maxUnavailable"] = Value::Null;
     objects[2]["spec"]["minAvailable"] = json!(2);
