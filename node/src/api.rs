@@ -10,7 +10,6 @@
 //! - whatever is asked of the cluster is answered in time, and says which nodes were not heard.
 
 mod access;
-mod batch;
 mod body;
 mod cluster;
 mod drain;
@@ -26,6 +25,7 @@ mod response;
 mod rights;
 mod rooms;
 mod routes;
+mod schemas;
 mod serve;
 mod sockets;
 mod tap;
@@ -51,6 +51,7 @@ use crate::{
 
 pub use crate::state::health::{Check, Fact, HEARTBEAT_MAX, Health, Report};
 pub use crate::state::shutdown::{DrainReport, DrainState};
+use access::Caller;
 use access::Holder;
 pub use access::Keys;
 pub use cluster::{
@@ -62,7 +63,7 @@ pub use drain::Stop;
 pub use rebalance::{NodeMoves, Rebalance, RebalanceOrder, RebalanceReport};
 use refusal::Refusal;
 pub use rights::{RevokeOrder, RevokeReport, Rights, RightsQuestion, RightsReport};
-use routes::{CALLS, Caller};
+use routes::CALLS;
 pub use serve::{Balancers, serve};
 pub use tap::TAPS_MAX;
 

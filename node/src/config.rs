@@ -40,7 +40,7 @@ use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use source::Notes;
+use key::Notes;
 
 pub use crate::util::url::Url;
 pub(crate) use admin::ADMIN_UI_NAMESPACE;

@@ -8,6 +8,7 @@ mod acceptor;
 pub mod assets;
 mod cors;
 pub(crate) mod forward;
+mod home;
 mod remote_addr;
 mod site;
 pub(crate) mod tls;
@@ -17,6 +18,7 @@ mod websocket;
 use std::{convert::Infallible, rc::Rc, time::Duration};
 
 use bytes::Bytes;
+use home::Home;
 use http::{HeaderValue, Method, Request, Response, StatusCode, header};
 use http_body_util::Full;
 use hyper::{body::Incoming, server::conn::http1, service::service_fn};
@@ -37,13 +39,7 @@ use websocket::{Invalid, is_upgrade};
 
 use crate::{
     metrics::{HandshakeError, RejectReason},
-    server::{
-        forward::edge,
-        transport::{
-            Body,
-            polling::{self, Home},
-        },
-    },
+    server::{forward::edge, transport::Body},
     shard::{Shard, message::Message, poll_reply::PollReply, tcp::Tcp},
     state::admission::{Newcomer, NoPlace},
     util::{clock, http_syntax, query::Query},
@@ -145,7 +141,7 @@ async fn engine(shard: &Rc<Shard>, guest: Guest, request: Request<Incoming>) -> 
     }
     match routed {
         Ok(Route::Poll { home, sid, callback }) => {
-            let reply = polling::serve(shard, home, sid, request).await;
+            let reply = home::serve(shard, home, sid, request).await;
             finish(shard, reply.for_callback(callback.as_deref()))
         }
         Ok(Route::OpenPolling { callback }) => open_polling(shard, &visit, &request, callback.as_deref()).await,

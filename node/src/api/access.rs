@@ -234,6 +234,13 @@ impl std::fmt::Debug for Keys {
     }
 }
 
+/// Who calls, and what can be called.
+#[derive(Clone)]
+pub(super) struct Caller {
+    pub(super) state: Shared,
+    pub(super) holder: Holder,
+}
+
 #[cfg(test)]
 mod tests {
     use std::fs;

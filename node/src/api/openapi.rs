@@ -3,44 +3,14 @@
 //!
 //! Invariant: nothing is described here that the table does not route.
 
-use schemars::{
-    JsonSchema, Schema, SchemaGenerator,
-    generate::{Contract, SchemaSettings},
-};
+use schemars::Schema;
 use serde_json::{Map, Value, json};
 
 use super::{
     refusal::RefusalBody,
     routes::{CALLS, Call, Shapes},
+    schemas::Schemas,
 };
-
-/// Makes schemas of what calls read and of what they write: a field that is left out of an answer may be demanded in a
-/// question.
-pub(super) struct Schemas {
-    read: SchemaGenerator,
-    written: SchemaGenerator,
-}
-
-impl Schemas {
-    fn new() -> Schemas {
-        let generator = |contract| {
-            let mut settings = SchemaSettings::draft2020_12();
-            settings.definitions_path = "/components/schemas".into();
-            settings.meta_schema = None;
-            settings.contract = contract;
-            settings.into_generator()
-        };
-        Schemas { read: generator(Contract::Deserialize), written: generator(Contract::Serialize) }
-    }
-
-    pub(super) fn read<T: JsonSchema>(&mut self) -> Schema {
-        T::json_schema(&mut self.read)
-    }
-
-    pub(super) fn written<T: JsonSchema>(&mut self) -> Schema {
-        self.written.subschema_for::<T>()
-    }
-}
 
 /// The document.
 pub(super) fn document() -> Value {
@@ -51,8 +21,6 @@ pub(super) fn document() -> Value {
         let path = paths.entry(call.path).or_insert_with(|| json!({}));
         path[call.method.as_str().to_ascii_lowercase()] = operation(call, &mut schemas, &refusal);
     }
-    let mut definitions = schemas.read.take_definitions(true);
-    definitions.append(&mut schemas.written.take_definitions(true));
     json!({
         "openapi": "3.1.0",
         "info": {
@@ -64,7 +32,7 @@ pub(super) fn document() -> Value {
         "servers": [{"url": "/"}],
         "paths": paths,
         "components": {
-            "schemas": definitions,
+            "schemas": schemas.into_definitions(),
             "securitySchemes": {"key": {"type": "http", "scheme": "bearer", "description": "One of admin.keys."}},
         },
     })

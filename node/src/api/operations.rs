@@ -4,7 +4,7 @@ use schemars::JsonSchema;
 use serde::Deserialize;
 
 use super::{
-    ClusterReport, DrainOrder, DrainReport, RebalanceOrder, RebalanceReport, refusal::Refusal, routes::Caller,
+    ClusterReport, DrainOrder, DrainReport, RebalanceOrder, RebalanceReport, access::Caller, refusal::Refusal,
 };
 
 /// No parameters.

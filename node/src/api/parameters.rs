@@ -6,7 +6,7 @@ use bytestring::ByteString;
 use serde::{Deserialize, Deserializer, de::Error};
 use serde_json::value::RawValue;
 
-use super::{refusal::Refusal, routes::Caller};
+use super::{access::Caller, refusal::Refusal};
 use crate::{
     policy::USER_ROOM,
     shard::handler::{Args, Speech},

@@ -7,9 +7,9 @@ use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
 
 use super::{
+    access::Caller,
     parameters::{Names, Whom, arguments, no_arguments, nullable, root},
     refusal::{Refusal, RefusalBody},
-    routes::Caller,
     sockets::{PATIENCE, Partial},
 };
 use crate::{

@@ -11,7 +11,7 @@ use futures_util::{Stream, StreamExt};
 use schemars::{JsonSchema, Schema};
 use serde::Serialize;
 
-use super::openapi::Schemas;
+use super::schemas::Schemas;
 
 const JSON: &str = "application/json";
 const JSON_LINES: &str = "application/x-ndjson";

@@ -8,9 +8,9 @@ use serde::{Deserialize, Serialize};
 
 use super::{
     BoxFuture,
+    access::Caller,
     parameters::{name, optional_name},
     refusal::Refusal,
-    routes::Caller,
 };
 use crate::{policy::Action, state::auth::MILLISECONDS, util::envelope::Name};
 

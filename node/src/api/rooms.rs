@@ -8,9 +8,9 @@ use tokio::time::timeout;
 
 use super::{
     PlacementReport,
+    access::Caller,
     parameters::{name, root},
     refusal::Refusal,
-    routes::Caller,
     sockets::{PATIENCE, Partial, page},
 };
 use crate::{

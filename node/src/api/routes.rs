@@ -4,6 +4,8 @@
 //! Invariants: what has no line here does not answer; parameters are read, and refused, before anything happens; a call ends
 //! in time whatever the cluster does, and nobody knows then whether it had its effect.
 
+mod batch;
+
 use std::{fmt::Display, time::Duration};
 
 use axum::{
@@ -17,15 +19,15 @@ use serde::de::DeserializeOwned;
 use tokio::time::timeout;
 
 use super::{
-    BoxFuture, Shared,
-    access::Holder,
-    batch,
+    BoxFuture,
+    access::Caller,
     body::Bodies,
-    openapi::Schemas,
     operations, publish,
     refusal::Refusal,
     response::{Answer, Written},
-    rights, rooms, sockets, tap,
+    rights, rooms,
+    schemas::Schemas,
+    sockets, tap,
 };
 use crate::{
     config::{Role, nearest},
@@ -57,13 +59,6 @@ pub(super) struct Shapes {
     pub(super) written: Schema,
     /// The `Content-Type` of what it writes.
     pub(super) kind: &'static str,
-}
-
-/// Who calls, and what can be called.
-#[derive(Clone)]
-pub(super) struct Caller {
-    pub(super) state: Shared,
-    pub(super) holder: Holder,
 }
 
 /// Parameters as they came.

@@ -8,9 +8,9 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::{
+    access::Caller,
     parameters::{Whom, root},
     refusal::Refusal,
-    routes::Caller,
 };
 use crate::{
     shard::handler::{Listing, Reached, SocketInfo},

@@ -8,10 +8,10 @@ use schemars::JsonSchema;
 use serde::Serialize;
 
 use super::{
+    access::Caller,
     refusal::Refusal,
     response::Lines,
     rooms::{PastItem, Room},
-    routes::Caller,
 };
 use crate::shard::handler::{Code, Heard, Refused};
 

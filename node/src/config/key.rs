@@ -9,12 +9,14 @@
 //! whose rows have keys of their own; it is written in the file only and ends its table. Secrets are never values, only
 //! paths of files, so nothing that is shown can hold one.
 
+mod notes;
+
+pub(super) use self::notes::{Entry, Notes};
 use super::Config;
 use super::admin::ApiKey;
 use super::auth::Audiences;
 use super::bridge::Channel;
 use super::namespace::{Namespace, RoomRule};
-use super::source::{Entry, Notes};
 use super::value::Setting;
 
 /// One key of a table that is read into a `T`.

@@ -22,10 +22,13 @@ use tokio::sync::oneshot;
 
 use crate::{
     shard::{
-        client_limiter::Conduct, handler::Identity, outbox::behind_max, poll_reply::PollReply, recovery::Session,
-        room::RoomId, ws_writer::Wire,
+        client_limiter::Conduct, outbox::behind_max, poll_reply::PollReply, recovery::Session, room::RoomId,
+        ws_writer::Wire,
     },
-    state::{admission::Place, auth::handshake::Headers},
+    state::{
+        admission::Place,
+        auth::{handshake::Headers, identity::Identity},
+    },
     util::conn_key::ConnKey,
 };
 

@@ -7,13 +7,9 @@
 use std::{rc::Rc, time::Duration};
 
 use bytes::{Bytes, BytesMut};
-use http::{Method, Request, header};
 use http_body_util::BodyExt;
 use hyper::body::{Body, Incoming};
-use protocol::{
-    engine::{Revision, session::Refusal},
-    sid::Sid,
-};
+use protocol::{engine::session::Refusal, sid::Sid};
 use tokio::{
     sync::oneshot,
     time::{Instant, timeout_at},
@@ -22,19 +18,9 @@ use tokio::{
 use super::{RATE_MIN, beyond, must_shed_upload};
 use crate::{
     metrics::RejectReason,
-    server::forward::edge,
     shard::{Shard, context::Context, message::Message, poll_reply::PollReply},
     util::clock,
 };
-
-/// Where a session lives.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Home {
-    /// On this shard of this process.
-    Shard(u8),
-    /// On another node, which its id names.
-    Elsewhere,
-}
 
 /// A body that comes more slowly than `RATE_MIN` is given up early: so much time it has whatever comes, and then what it
 /// earns.
@@ -42,22 +28,6 @@ const BODY_GRACE: Duration = Duration::from_secs(5);
 
 /// The shortest interval at which a session is notified of a body's progress.
 const PROGRESS_EVERY: Duration = Duration::from_millis(50);
-
-/// Answers one polling request of the session `sid`.
-pub(crate) async fn serve(shard: &Rc<Shard>, home: Home, sid: Sid, request: Request<Incoming>) -> PollReply {
-    match (request.method(), home) {
-        (&Method::GET, Home::Shard(at)) => OpenPoll::begin(shard, at, sid).answered().await,
-        (&Method::GET, Home::Elsewhere) => edge::poll(shard, sid).await,
-        (&Method::POST, _) if is_binary(&request) && sid.revision() == Revision::V4 => Refusal::EMPTY.into(),
-        (&Method::POST, Home::Shard(at)) => post(shard, at, sid, request.into_body()).await,
-        (&Method::POST, Home::Elsewhere) => edge::post(shard, sid, request.into_body()).await,
-        _ => Refusal::BAD_METHOD.into(),
-    }
-}
-
-fn is_binary(request: &Request<Incoming>) -> bool {
-    request.headers().get(header::CONTENT_TYPE).is_some_and(|kind| kind == "application/octet-stream")
-}
 
 /// Answers a POST to the session `sid` of the shard `at` of this process, wherever its body comes from.
 pub(crate) async fn post(shard: &Rc<Shard>, at: u8, sid: Sid, body: impl Source) -> PollReply {

@@ -10,9 +10,12 @@ use bytestring::ByteString;
 use mesh::wire::message::Frame;
 
 use super::{Fence, Kind, MISSED_BYTES_MAX, Positions, Record, RecordedRoom};
-use crate::shard::{
-    handler::{Greeting, Identity, Refused},
-    room::{Manner, RoomId, Rooms, Spoken},
+use crate::{
+    shard::{
+        handler::Greeting,
+        room::{Manner, RoomId, Rooms, Spoken},
+    },
+    state::{auth::identity::Identity, refusal::Refused},
 };
 
 /// A room the socket is in or on the way into.

@@ -10,10 +10,11 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
 
-use super::{
+use super::{Call, Given};
+use crate::api::{
+    access::Caller,
     refusal::{Refusal, RefusalBody},
     response::Written,
-    routes::{Call, Caller, Given},
 };
 
 /// Calls in one batch.

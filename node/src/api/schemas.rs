@@ -1,0 +1,42 @@
+//! Generates the JSON Schemas of the API's parameters and responses.
+
+use schemars::{
+    JsonSchema, Schema, SchemaGenerator,
+    generate::{Contract, SchemaSettings},
+};
+use serde_json::{Map, Value};
+
+/// Makes schemas of what calls read and of what they write: a field that is left out of an answer may be demanded in a
+/// question.
+pub(super) struct Schemas {
+    read: SchemaGenerator,
+    written: SchemaGenerator,
+}
+
+impl Schemas {
+    pub(super) fn new() -> Schemas {
+        let generator = |contract| {
+            let mut settings = SchemaSettings::draft2020_12();
+            settings.definitions_path = "/components/schemas".into();
+            settings.meta_schema = None;
+            settings.contract = contract;
+            settings.into_generator()
+        };
+        Schemas { read: generator(Contract::Deserialize), written: generator(Contract::Serialize) }
+    }
+
+    pub(super) fn read<T: JsonSchema>(&mut self) -> Schema {
+        T::json_schema(&mut self.read)
+    }
+
+    pub(super) fn written<T: JsonSchema>(&mut self) -> Schema {
+        self.written.subschema_for::<T>()
+    }
+
+    /// The definitions that the generated schemas refer to.
+    pub(super) fn into_definitions(mut self) -> Map<String, Value> {
+        let mut definitions = self.read.take_definitions(true);
+        definitions.append(&mut self.written.take_definitions(true));
+        definitions
+    }
+}

@@ -1,0 +1,98 @@
+//! Sets keys from raw values, and records the origin of each value and every problem.
+
+use std::collections::BTreeMap;
+
+use super::{KEYS, Key, Row, find, is_section, suggestion};
+use crate::config::{
+    Code, Origin, Problem,
+    value::{Node, Raw, Setting},
+};
+
+/// Where a value was found.
+pub(in crate::config) struct Entry {
+    /// Path of its key; rows of repeated tables are counted: `namespace[0].allow_join`.
+    pub(in crate::config) path: String,
+    pub(in crate::config) raw: Raw,
+    pub(in crate::config) origin: Origin,
+}
+
+/// What reading leaves behind besides values.
+#[derive(Default)]
+pub(in crate::config) struct Notes {
+    pub(in crate::config) origins: BTreeMap<String, Origin>,
+    pub(in crate::config) problems: Vec<Problem>,
+}
+
+impl Notes {
+    /// Reads a value, or says why it is none.
+    pub(in crate::config) fn set<V: Setting>(&mut self, value: &mut V, entry: &Entry) {
+        match V::read(&entry.raw) {
+            Ok(read) => *value = read,
+            Err(expected) => {
+                self.refuse(entry, format!("\"{}\" {expected}, found {}", entry.path, entry.raw), None);
+            }
+        }
+        self.origins.insert(entry.path.clone(), entry.origin.clone());
+    }
+
+    /// Reads the rows of a repeated table.
+    pub(in crate::config) fn set_rows<R: Row>(&mut self, rows: &mut Vec<R>, entry: &Entry) {
+        let path = &entry.path;
+        if let Raw::Tables(tables) = &entry.raw {
+            for (number, table) in tables.iter().enumerate() {
+                let mut row = R::default();
+                self.read_table(&mut row, R::KEYS, (&format!("{path}[{number}]."), ""), &table.nodes);
+                self.origins.insert(format!("{path}[{number}]"), table.origin.clone());
+                rows.push(row);
+            }
+        } else {
+            let hint = format!("write [[{path}]]");
+            self.refuse(entry, format!("\"{path}\" is a table that repeats, found {}", entry.raw), Some(hint));
+        }
+        self.origins.insert(path.clone(), entry.origin.clone());
+    }
+
+    /// Reads a table whose keys are below `base.1`, which itself stands at `base.0` in the file.
+    pub(in crate::config) fn read_table<T>(
+        &mut self,
+        target: &mut T,
+        keys: &'static [Key<T>],
+        base: (&str, &str),
+        nodes: &[Node],
+    ) {
+        let (above, within) = base;
+        for Node { name, origin, raw } in nodes {
+            let name = format!("{within}{name}");
+            let entry = Entry { path: format!("{above}{name}"), raw: raw.clone(), origin: origin.clone() };
+            if let Some(key) = find(keys, &name) {
+                (key.set)(target, &entry, self);
+            } else if !is_section(keys, &name) {
+                self.problems.push(unknown(keys, above, &name, origin));
+            } else if let Raw::Table(nodes) = raw {
+                self.read_table(target, keys, (above, &format!("{name}.")), nodes);
+            } else {
+                let hint = format!("write [{}]", entry.path);
+                self.refuse(&entry, format!("\"{}\" is a section, found {raw}", entry.path), Some(hint));
+            }
+        }
+    }
+
+    fn refuse(&mut self, entry: &Entry, message: String, hint: Option<String>) {
+        let problem = Problem::new(Code::Value, message).at(Some(&entry.origin));
+        self.problems.push(match hint {
+            Some(hint) => problem.hint(hint),
+            None => problem,
+        });
+    }
+}
+
+fn unknown<T>(keys: &[Key<T>], above: &str, name: &str, origin: &Origin) -> Problem {
+    let problem = Problem::new(Code::UnknownKey, format!("unknown key \"{above}{name}\"")).at(Some(origin));
+    match suggestion(keys, name) {
+        Some(nearest) => problem.hint(format!("did you mean \"{nearest}\"?")),
+        None if is_section(KEYS, name.rsplit('.').next().unwrap_or(name)) => {
+            problem.hint("a line belongs to the table header above it: move this one to the top of the file")
+        }
+        None => problem,
+    }
+}

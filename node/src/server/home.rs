@@ -1,0 +1,41 @@
+//! Routes a long-polling request to the shard or the node that has its session.
+
+use std::rc::Rc;
+
+use http::{Method, Request, header};
+use hyper::body::Incoming;
+use protocol::{
+    engine::{Revision, session::Refusal},
+    sid::Sid,
+};
+
+use super::{
+    forward::edge,
+    transport::polling::{OpenPoll, post},
+};
+use crate::shard::{Shard, poll_reply::PollReply};
+
+/// Where a session lives.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Home {
+    /// On this shard of this process.
+    Shard(u8),
+    /// On another node, which its id names.
+    Elsewhere,
+}
+
+/// Answers one polling request of the session `sid`.
+pub(crate) async fn serve(shard: &Rc<Shard>, home: Home, sid: Sid, request: Request<Incoming>) -> PollReply {
+    match (request.method(), home) {
+        (&Method::GET, Home::Shard(at)) => OpenPoll::begin(shard, at, sid).answered().await,
+        (&Method::GET, Home::Elsewhere) => edge::poll(shard, sid).await,
+        (&Method::POST, _) if is_binary(&request) && sid.revision() == Revision::V4 => Refusal::EMPTY.into(),
+        (&Method::POST, Home::Shard(at)) => post(shard, at, sid, request.into_body()).await,
+        (&Method::POST, Home::Elsewhere) => edge::post(shard, sid, request.into_body()).await,
+        _ => Refusal::BAD_METHOD.into(),
+    }
+}
+
+fn is_binary(request: &Request<Incoming>) -> bool {
+    request.headers().get(header::CONTENT_TYPE).is_some_and(|kind| kind == "application/octet-stream")
+}
