@@ -43,7 +43,7 @@ use crate::{
         handler::{self, Handler, NoHandler},
     },
     state::{anti_entropy, auth, health::Fact, memory, shutdown::Urgency},
-    util::clock,
+    util::{clock, runtime},
 };
 use start::{Begun, Ends, Node, Services, Serving};
 #[cfg(test)]
@@ -78,7 +78,7 @@ pub fn serve_with(config: impl Into<Loaded>, handler: impl Handler) -> anyhow::R
     let (handler, mut earlier): (Arc<dyn Handler>, u64) = (Arc::new(handler), 0);
     loop {
         // Each attempt has its own runtime, so that its connections end with it.
-        let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
+        let runtime = runtime::single_threaded()?;
         let result =
             runtime.block_on(run(config.clone(), handler.clone(), sources.clone(), set_filter.clone(), earlier));
         match result.as_ref().err().and_then(anyhow::Error::downcast_ref) {

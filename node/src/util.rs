@@ -16,6 +16,7 @@ pub(crate) mod pressure;
 pub(crate) mod proxy_protocol;
 pub(crate) mod query;
 pub(crate) mod rate;
+pub(crate) mod runtime;
 pub(crate) mod sid_keys;
 pub(crate) mod terminal;
 pub(crate) mod tls_pair;

@@ -4,21 +4,18 @@
 
 #![expect(clippy::unwrap_used, reason = "helpers of tests fail the test that called them")]
 
+mod support;
+
 use std::fs;
 use std::io::{Read, Write};
 use std::net::TcpListener;
 use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
-use std::process::{Command, Output};
+use std::process::Output;
 use std::thread;
 
 fn starling(dir: &Path, arguments: &[&str], environment: &[(&str, &str)]) -> Output {
-    let ours = std::env::vars_os().filter(|(name, _)| name.to_string_lossy().starts_with("STARLING_"));
-    let mut command = Command::new(env!("CARGO_BIN_EXE_starling"));
-    ours.for_each(|(name, _)| {
-        command.env_remove(name);
-    });
-    command.args(arguments).envs(environment.iter().copied()).current_dir(dir).output().unwrap()
+    support::node::program().args(arguments).envs(environment.iter().copied()).current_dir(dir).output().unwrap()
 }
 
 fn run(arguments: &[&str]) -> (i32, String, String) {

@@ -10,7 +10,7 @@ use support::{
     metric,
     node::Node,
     until,
-    wire::{Frame, WebSocket, exchange, get, polling, post},
+    wire::{WebSocket, exchange, get, polling, post},
 };
 
 /// Together beyond what anybody may be behind.
@@ -30,16 +30,9 @@ fn talk(node: &Node) {
         let publish =
             format!(r#"{{"room":"r","event":"m","args":[{n},"{filler}"],"volatile":{volatile},"echo":true}}"#);
         publisher.text(&format!(r#"42["room:publish",{publish}]"#));
-        assert_eq!(number(&text(&mut publisher)), Some(n));
+        assert_eq!(number(&publisher.packet().into_text()), Some(n));
     }
     publisher.ask("room:publish", &format!(r#"{{"event":"m","args":[{MESSAGES},"{filler}"]}}"#));
-}
-
-fn text(socket: &mut WebSocket) -> String {
-    match socket.packet() {
-        Frame::Text(text) => text,
-        other => panic!("{other:?} instead of a message"),
-    }
 }
 
 fn number(packet: &str) -> Option<usize> {
@@ -68,9 +61,9 @@ fn a_websocket_with_a_full_queue_misses_what_is_volatile_with_or_without_recover
         let (mut laggard, _) = WebSocket::session(node.clients);
         for said in [connect, JOIN] {
             laggard.text(said);
-            text(&mut laggard);
+            laggard.packet().into_text();
         }
-        misses_only_what_is_volatile(&node, || text(&mut laggard));
+        misses_only_what_is_volatile(&node, || laggard.packet().into_text());
     }
 }
 

@@ -63,13 +63,6 @@ fn timed<T>(work: impl FnOnce() -> T) -> (T, Duration) {
     (result, SystemTime::UNIX_EPOCH.elapsed().unwrap().saturating_sub(begin))
 }
 
-fn text(socket: &mut WebSocket) -> String {
-    match socket.next() {
-        Frame::Text(text) => text,
-        other => panic!("wanted a text, saw {other:?}"),
-    }
-}
-
 /// The JSON object that a packet carries.
 fn object(packet: &str) -> Value {
     serde_json::from_str(&packet[packet.find('{').expect("an object")..]).unwrap()
@@ -100,7 +93,7 @@ fn the_open_packet_has_five_keys_and_answers_have_the_headers_of_the_reference()
     let answer = send(node.clients, &query, "40");
     assert_eq!((answer.body.as_str(), answer.header("content-type")), ("ok", Some("text/html")));
     let mut socket = WebSocket::open(node.clients, FRESH_WEBSOCKET).unwrap();
-    assert_eq!(object(&text(&mut socket))["upgrades"], serde_json::json!([]));
+    assert_eq!(object(&socket.next().into_text())["upgrades"], serde_json::json!([]));
     node.stop().unwrap();
 }
 
@@ -111,14 +104,14 @@ fn pings_come_300_ms_after_each_pong_and_silence_of_200_ms_is_the_end() {
     let node = Node::start_with(&BRISK);
     let (mut socket, _) = WebSocket::session(node.clients);
     socket.text("40");
-    assert!(text(&mut socket).starts_with("40{"));
+    assert!(socket.next().into_text().starts_with("40{"));
     for _ in 0..3 {
-        let (ping, waited) = timed(|| text(&mut socket));
+        let (ping, waited) = timed(|| socket.next().into_text());
         assert_eq!(ping, "2");
         assert!(waited < Duration::from_millis(300) + SLACK, "{waited:?}");
         socket.text("3");
     }
-    let (ping, waited) = timed(|| text(&mut socket));
+    let (ping, waited) = timed(|| socket.next().into_text());
     assert_eq!(ping, "2");
     assert!(waited > Duration::from_millis(250), "an answer does not start the interval anew: {waited:?}");
     let (end, waited) = timed(|| socket.next());
@@ -155,16 +148,16 @@ fn probe_and_upgrade_back_to_back_release_the_open_poll() {
     socket.text("2probe");
     socket.text("5");
     socket.text("40");
-    assert_eq!(text(&mut socket), "3probe");
+    assert_eq!(socket.next().into_text(), "3probe");
     assert_eq!(open.answer().map(|answer| (answer.status, answer.body)), Some((200, "6".to_owned())));
-    assert!(text(&mut socket).starts_with("40{"));
+    assert!(socket.next().into_text().starts_with("40{"));
     for late in [poll(node.clients, &query), send(node.clients, &query, "3")] {
         assert_eq!((late.status, late.body.as_str()), (400, r#"{"code":3,"message":"Bad request"}"#));
     }
     let mut second = WebSocket::open(node.clients, &query.replace("polling", "websocket")).unwrap();
     assert!(matches!(second.next(), Frame::Close(_) | Frame::End));
     socket.text(&question(7));
-    assert_eq!(number_of(&text(&mut socket)), 7, "the session lives on");
+    assert_eq!(number_of(&socket.next().into_text()), 7, "the session lives on");
     node.stop().unwrap();
 }
 
@@ -174,7 +167,7 @@ fn a_poll_that_comes_while_probing_is_released_soon() {
     let query = polling(node.clients);
     let mut socket = WebSocket::open(node.clients, &query.replace("polling", "websocket")).unwrap();
     socket.text("2probe");
-    assert_eq!(text(&mut socket), "3probe");
+    assert_eq!(socket.next().into_text(), "3probe");
     for _ in 0..3 {
         let (answer, waited) = timed(|| poll(node.clients, &query));
         assert_eq!(answer.body, "6");
@@ -207,9 +200,9 @@ fn the_switch_loses_and_reorders_nothing_in_either_direction() {
         }
         socket.text("5");
         (BEFORE..BEFORE + AFTER).for_each(|n| socket.text(&question(n)));
-        assert_eq!(text(&mut socket), "3probe");
+        assert_eq!(socket.next().into_text(), "3probe");
         while seen.len() < BEFORE + AFTER {
-            seen.push(number_of(&text(&mut socket)));
+            seen.push(number_of(&socket.next().into_text()));
         }
         assert_eq!(seen, (0..BEFORE + AFTER).collect::<Vec<_>>(), "turn {turn}");
     }
@@ -283,7 +276,7 @@ fn every_namespace_has_its_own_public_id_and_none_is_the_session_id() {
     let mut ids = BTreeSet::from([sid]);
     for (connect, start) in [("40", "40{"), ("40/a", "40/a,{"), ("40/b?token=x,", "40/b,{"), ("40/c,{}", "40/c,{")] {
         socket.text(connect);
-        let answer = text(&mut socket);
+        let answer = socket.next().into_text();
         assert!(answer.starts_with(start), "{connect}: {answer}");
         let answer = object(&answer);
         assert_eq!(answer.as_object().unwrap().len(), 1, "a sid and nothing else");
@@ -293,10 +286,10 @@ fn every_namespace_has_its_own_public_id_and_none_is_the_session_id() {
     for (leave, again) in [("41/a", "40/a"), ("41/b,", "40/b,")] {
         socket.text(leave);
         socket.text(again);
-        assert!(ids.insert(object(&text(&mut socket))["sid"].as_str().unwrap().to_owned()), "{leave}");
+        assert!(ids.insert(object(&socket.next().into_text())["sid"].as_str().unwrap().to_owned()), "{leave}");
     }
     socket.text(&question(3));
-    assert_eq!(number_of(&text(&mut socket)), 3);
+    assert_eq!(number_of(&socket.next().into_text()), 3);
     node.stop().unwrap();
 }
 
@@ -307,7 +300,7 @@ fn whoever_breaks_the_rules_in_one_namespace_loses_the_whole_connection() {
     {
         let mut socket = WebSocket::connected(node.clients);
         socket.text("40/a");
-        assert!(text(&mut socket).starts_with("40/a,{"));
+        assert!(socket.next().into_text().starts_with("40/a,{"));
         socket.text(bad);
         assert!(matches!(socket.next(), Frame::Close(Some(1002))), "{bad}");
         assert_eq!(socket.next(), Frame::End, "{bad}");
@@ -322,20 +315,20 @@ fn an_old_client_is_reached_by_what_it_calls_its_socket_and_others_see_another_i
     let node = Node::start_example("verbs", &[CALM[0], ("STARLING_SOCKETIO__ALLOW_EIO3", "true")]);
     let mut old = WebSocket::open(node.clients, "EIO=3&transport=websocket&user=ada")
         .unwrap_or_else(|answer| panic!("{answer:?}"));
-    let sid = object(&text(&mut old))["sid"].as_str().unwrap().to_owned();
+    let sid = object(&old.next().into_text())["sid"].as_str().unwrap().to_owned();
     old.text("40/members");
     let mut other = WebSocket::connected(node.clients);
     other.text(r#"40/members,{"user":"bob"}"#);
     for namespace in ["", "/members,"] {
-        assert_eq!(text(&mut old), format!("40{namespace}"));
+        assert_eq!(old.next().into_text(), format!("40{namespace}"));
         // The program of the example tells each socket its id and its user.
-        let hello = text(&mut old);
+        let hello = old.next().into_text();
         assert!(hello.starts_with(&format!(r#"42{namespace}["hello",""#)) && hello.ends_with(r#"","ada"]"#), "{hello}");
         assert!(!hello.contains(&sid), "others would learn the secret");
     }
     for (namespace, name) in [("", sid.clone()), ("/members,", format!("/members#{sid}"))] {
         other.text(&format!(r#"42{namespace}["to one","{name}"]"#));
-        assert_eq!(text(&mut old), format!(r#"42{namespace}["news","{name}"]"#));
+        assert_eq!(old.next().into_text(), format!(r#"42{namespace}["news","{name}"]"#));
     }
     node.stop().unwrap();
 }
@@ -346,11 +339,11 @@ fn an_old_client_gets_no_token_where_all_others_can_come_back() {
     let node = Node::start_with_file(file, &[CALM[0], ("STARLING_SOCKETIO__ALLOW_EIO3", "true")]);
     let mut old =
         WebSocket::open(node.clients, "EIO=3&transport=websocket").unwrap_or_else(|answer| panic!("{answer:?}"));
-    assert!(text(&mut old).starts_with("0{"));
-    assert_eq!(text(&mut old), "40");
+    assert!(old.next().into_text().starts_with("0{"));
+    assert_eq!(old.next().into_text(), "40");
     assert!(old.ask("room:join", r#"{"room":"r"}"#).contains("\"ok\":true"));
     old.text(r#"42["room:publish",{"room":"r","event":"e","args":[1],"echo":true}]"#);
-    assert_eq!(text(&mut old), r#"42["e",1]"#);
+    assert_eq!(old.next().into_text(), r#"42["e",1]"#);
     node.stop().unwrap();
 }
 

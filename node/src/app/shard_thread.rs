@@ -33,7 +33,7 @@ use crate::{
         ws_writer::Line,
     },
     state::health::Fact,
-    util::{clock, conn_key::ConnKey, mailbox},
+    util::{clock, conn_key::ConnKey, mailbox, runtime},
 };
 
 /// A turn happens at least this often.
@@ -65,7 +65,7 @@ pub(crate) type Kept = BTreeMap<u16, Bytes>;
 /// # Errors
 /// The runtime or the listener could not be set up; nothing was served.
 pub(crate) fn run(start: Start) -> std::io::Result<Kept> {
-    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
+    let runtime = runtime::single_threaded()?;
     LocalSet::new().block_on(&runtime, serve(start))
 }
 

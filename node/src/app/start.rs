@@ -166,15 +166,13 @@ pub(crate) fn parts_alone(
     settings: &str,
     handler: impl Handler,
 ) -> anyhow::Result<(Arc<Context>, Slots, mailbox::Receiver<Message>)> {
-    use crate::config::{Facts, File, Sources, load};
+    use crate::config::{Sources, load};
     let allowed =
         ["join", "publish", "history", "presence", "broadcast"].map(|what| format!("allow_{what} = \"anonymous\"\n"));
     let namespaces = ["/", "/chat", "/open", "/closed", "/panic", "/panics-at-the-end"]
         .map(|name| format!("[[namespace]]\nname = \"{name}\"\n{}", allowed.concat()));
     let text = format!("store.kind = \"memory\"\nserver.shards = 1\n{settings}\n{}", namespaces.concat());
-    let file = Some(File { name: "test".to_owned(), text: Ok(text) });
-    let facts = Facts { host_name: "test".to_owned(), cores: 1 };
-    let loaded = load(&Sources { file, environment: Vec::new(), flags: Vec::new(), facts });
+    let loaded = load(&Sources::of_text(Some(&text)));
     let config = loaded.map_err(|problems| anyhow::anyhow!("{problems:?}"))?.config;
     let opened = open_store(&config)?;
     let (context, _, mut inboxes) = assemble(config, Arc::new(handler), &opened, (None, None), None)?;

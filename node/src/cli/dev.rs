@@ -15,6 +15,7 @@ mod view;
 use std::sync::Arc;
 use std::time::Duration;
 
+use crate::util::runtime;
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::watch;
 use tokio::task::JoinSet;
@@ -40,7 +41,7 @@ pub(super) fn run(arguments: DevArgs) -> Exit {
 fn run_nodes(arguments: DevArgs) -> anyhow::Result<Exit> {
     let plan = Plan::new(arguments)?;
     plan.prepare()?;
-    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
+    let runtime = runtime::single_threaded()?;
     let exit = runtime.block_on(supervise(Arc::new(plan)));
     // A question to a node may still wait for its answer on a helper thread; nobody needs it any more.
     runtime.shutdown_background();

@@ -3,6 +3,7 @@
 //! Invariant: names are looked up as a running node does it (`mesh::dns`), never by the C library: in an image that holds one
 //! static binary there is none to ask.
 
+use crate::util::runtime;
 use std::{io, net::SocketAddr};
 
 /// The addresses that HOST:PORT has now. Blocks for a few seconds at most.
@@ -10,7 +11,7 @@ use std::{io, net::SocketAddr};
 /// # Errors
 /// It is none, has none, or nobody who knows could be asked.
 pub(super) fn resolve(name: &str) -> io::Result<Vec<SocketAddr>> {
-    tokio::runtime::Builder::new_current_thread().enable_all().build()?.block_on(mesh::dns::resolve(name))
+    runtime::single_threaded()?.block_on(mesh::dns::resolve(name))
 }
 
 #[cfg(test)]

@@ -19,7 +19,7 @@ use crate::{
     config::{self, Config, Flag, Jwt, KeySet, Raw, token_keys::Keys},
     state::auth::{self, BadToken, issuer::Issuer},
     util::{
-        clock,
+        clock, runtime,
         terminal::{printable, printable_json},
     },
 };
@@ -252,7 +252,7 @@ fn load(arguments: &KeyArgs) -> Result<(Config, Keys), Exit> {
 /// The keys of a file, or those that their issuer publishes.
 fn keys(jwt: &Jwt) -> Result<Keys, String> {
     let Some(KeySet::Url(url)) = &jwt.jwks else { return Keys::read(jwt) };
-    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
+    let runtime = runtime::single_threaded();
     let issuer = Issuer::new(url)?;
     runtime.map_err(|error| error.to_string())?.block_on(issuer.keys(jwt.algorithm))
 }

@@ -77,7 +77,7 @@ fn has_volume(config: &Config) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::config::{Facts, Sources, load};
+    use crate::config::{Sources, load};
 
     #[test]
     fn only_a_written_number_of_connections_has_to_fit() {
@@ -99,8 +99,7 @@ mod tests {
                 set("CLUSTER__KEY_FILE", &key.display().to_string()),
                 set("STORE__DIR", &dir.path().display().to_string()),
             ];
-            let facts = Facts { host_name: "test".to_owned(), cores: 1 };
-            let loaded = load(&Sources { file: None, environment, flags: Vec::new(), facts });
+            let loaded = load(&Sources { environment, ..Sources::of_text(None) });
             loaded.unwrap_or_else(|problems| panic!("{problems:?}")).config
         };
         assert_eq!(volume(&config("gw-0")), Ok(()));

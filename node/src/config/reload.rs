@@ -116,13 +116,11 @@ fn note(values: &mut BTreeMap<String, Option<String>>, above: &str, line: &Line)
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::config::{Facts, File, Sources, load};
+    use crate::config::{Sources, load};
 
     fn loaded(text: &str) -> Loaded {
         let text = format!("{text}\n[[namespace]]\nname = \"/there\"");
-        let file = Some(File { name: "test".to_owned(), text: Ok(text) });
-        let facts = Facts { host_name: "test".to_owned(), cores: 1 };
-        let loaded = load(&Sources { file, environment: Vec::new(), flags: Vec::new(), facts });
+        let loaded = load(&Sources::of_text(Some(&text)));
         loaded.unwrap_or_else(|problems| panic!("{problems:?}"))
     }
 

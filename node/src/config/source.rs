@@ -53,6 +53,14 @@ impl File {
 }
 
 impl Sources {
+    /// The sources of a test: a file with this text, if any, and nothing else.
+    #[cfg(test)]
+    pub(crate) fn of_text(text: Option<&str>) -> Sources {
+        let file = text.map(|text| File { name: "test".to_owned(), text: Ok(text.to_owned()) });
+        let facts = Facts { host_name: "test".to_owned(), cores: 1 };
+        Sources { file, environment: Vec::new(), flags: Vec::new(), facts }
+    }
+
     /// The same with what the file holds now.
     pub(crate) fn again(&self) -> Sources {
         Sources { file: self.file.as_ref().map(|file| File::read(file.name.clone())), ..self.clone() }

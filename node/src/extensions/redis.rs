@@ -39,7 +39,7 @@ use crate::{
     util::{
         clock,
         log_limit::{excerpt, warn_limited},
-        mailbox,
+        mailbox, runtime,
     },
 };
 
@@ -124,7 +124,7 @@ pub(crate) fn start(
     let uid = socket_id::mint(context.node.0, 0, random, &context.sid_keys.signing());
     let context = context.clone();
     let run = move || {
-        let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
+        let runtime = runtime::single_threaded()?;
         let node = handler::Node::new(context.clone());
         let channels = Channels::new(&redis.prefix);
         let untried = || Some("not connected yet".to_owned());
@@ -172,7 +172,7 @@ pub(crate) fn probe(settings: &Redis) -> Option<Result<(), LinkError>> {
         let mut link = Link::open(settings, url, "starling-doctor", PROBE_BYTES_MAX).await?;
         link.ask(&[b"PSUBSCRIBE", Channels::new(&settings.prefix).broadcasts().as_bytes()]).await
     };
-    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
+    let runtime = runtime::single_threaded();
     Some(runtime.map_err(LinkError::Io).and_then(|runtime| runtime.block_on(asked)))
 }
 

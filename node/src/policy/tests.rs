@@ -3,13 +3,11 @@
 use proptest::prelude::*;
 
 use super::*;
-use crate::config::{Facts, File, Sources, load};
+use crate::config::{Sources, load};
 
 fn policy(text: &str) -> Policy {
     let text = format!("auth.anonymous = true\n{text}");
-    let file = Some(File { name: "test".to_owned(), text: Ok(text) });
-    let facts = Facts { host_name: "test".to_owned(), cores: 1 };
-    let loaded = load(&Sources { file, environment: Vec::new(), flags: Vec::new(), facts });
+    let loaded = load(&Sources::of_text(Some(&text)));
     Policy::new(&loaded.unwrap_or_else(|problems| panic!("{problems:?}")).config)
 }
 
@@ -124,8 +122,7 @@ fn a_capability_adds_and_takes_nothing_away() {
 
 #[test]
 fn what_is_not_written_is_allowed_in_development_only() {
-    let facts = Facts { host_name: "test".to_owned(), cores: 1 };
-    let loaded = load(&Sources { file: None, environment: Vec::new(), flags: Vec::new(), facts }).unwrap();
+    let loaded = load(&Sources::of_text(None)).unwrap();
     let open = Policy::new(&loaded.config);
     assert!(open.has("/") && open.has("/anything") && open.presence("/anything"));
     for action in [Action::Join, Action::Publish, Action::History, Action::Presence, Action::Broadcast] {

@@ -17,8 +17,7 @@ use node::Node;
 
 /// One of the node's numbers, now: `name`, or `name{label="word"}`.
 pub(crate) fn metric(node: &Node, name: &str) -> f64 {
-    let request = b"GET /metrics HTTP/1.1\r\nHost: t\r\nConnection: close\r\n\r\n";
-    let answer = wire::exchange(node.admin, request).expect("no metrics");
+    let answer = wire::fetch(node.admin, "/metrics").expect("no metrics");
     let line = answer.body.lines().find(|line| line.split(' ').next() == Some(name));
     line.and_then(|line| line.rsplit(' ').next()).and_then(|value| value.parse().ok()).expect(name)
 }

@@ -83,7 +83,7 @@ impl Node {
         let node = Node { clients, admin, child: Mutex::new(command.spawn().unwrap()), dir };
         for _ in 0..START_ATTEMPTS {
             node.check_process().expect("the node ended while it started");
-            let ready = wire::exchange(admin, b"GET /readyz HTTP/1.1\r\nHost: t\r\nConnection: close\r\n\r\n");
+            let ready = wire::fetch(admin, "/readyz");
             if ready.is_some_and(|answer| answer.status == 200) {
                 return node;
             }
@@ -95,7 +95,7 @@ impl Node {
     /// Whether it is alive and says so.
     pub(crate) fn check(&self) -> Outcome {
         self.check_process()?;
-        let live = wire::exchange(self.admin, b"GET /livez HTTP/1.1\r\nHost: t\r\nConnection: close\r\n\r\n");
+        let live = wire::fetch(self.admin, "/livez");
         match live {
             Some(answer) if answer.status == 200 => Ok(()),
             other => unexpected("/livez 200", other),

@@ -108,6 +108,11 @@ pub(crate) fn exchange(to: SocketAddr, request: &[u8]) -> Option<Answer> {
     connection.answer()
 }
 
+/// Gets a path on a connection of its own.
+pub(crate) fn fetch(to: SocketAddr, path: &str) -> Option<Answer> {
+    exchange(to, format!("GET {path} HTTP/1.1\r\nHost: t\r\nConnection: close\r\n\r\n").as_bytes())
+}
+
 /// What a WebSocket server sends.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Frame {
@@ -118,6 +123,16 @@ pub(crate) enum Frame {
     Close(Option<u16>),
     /// The connection ended without a close frame.
     End,
+}
+
+impl Frame {
+    /// The text of a text frame. Any other frame fails the test.
+    pub(crate) fn into_text(self) -> String {
+        match self {
+            Frame::Text(text) => text,
+            other => panic!("expected a text frame, got {other:?}"),
+        }
+    }
 }
 
 /// A WebSocket after its handshake.

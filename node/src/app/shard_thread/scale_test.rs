@@ -20,6 +20,7 @@ use crate::{
     app::parts_alone,
     shard::{handler::NoHandler, raw_socket::Stream, tcp::Tcp},
     state::admission,
+    util::runtime,
 };
 
 const UNLIMITED: &str = "limits.per_ip = 0\nlimits.per_ip_rate = 0\nlimits.connections = 1000000";
@@ -101,7 +102,7 @@ struct Crowd {
 impl Crowd {
     /// Runs a shard of these settings for as long as the story takes.
     fn run(settings: &str, story: impl AsyncFnOnce(&Crowd)) {
-        let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
+        let runtime = runtime::single_threaded().unwrap();
         LocalSet::new().block_on(&runtime, async {
             let (context, slots, _inbox) = parts_alone(&format!("{UNLIMITED}\n{settings}"), NoHandler).unwrap();
             let crowd = Crowd { shard: Shard::new(0, context, slots, CancellationToken::new()), seen: Arc::default() };

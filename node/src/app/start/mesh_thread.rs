@@ -14,7 +14,12 @@ use mesh::{ClusterKeys, Driver, Mesh, NodeId};
 use tokio::{task::LocalSet, time::sleep};
 use tokio_util::sync::CancellationToken;
 
-use crate::{app::mesh_events::Peers, config::Config, shard::context::Context, util::clock};
+use crate::{
+    app::mesh_events::Peers,
+    config::Config,
+    shard::context::Context,
+    util::{clock, runtime},
+};
 
 /// How often the thread shows that it lives.
 const BEAT: Duration = Duration::from_secs(1);
@@ -53,7 +58,7 @@ pub(super) fn bind(
     let ended = ended.clone().drop_guard();
     let thread = thread::Builder::new().name("mesh".into()).spawn(move || -> anyhow::Result<()> {
         let _ended = ended;
-        let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
+        let runtime = runtime::single_threaded()?;
         LocalSet::new().block_on(&runtime, async move {
             let driver = mesh::bind(settings)?;
             // Both ends live on the starting thread; if it is gone there is no node to run for.

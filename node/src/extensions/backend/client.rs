@@ -18,6 +18,7 @@ use crate::{
     util::{
         clock, file_watch,
         http_client::{Answer, Client, HttpError},
+        runtime,
     },
 };
 
@@ -44,7 +45,7 @@ impl Courier {
         metrics: &Arc<Metrics>,
     ) -> Result<Option<Arc<Courier>>, String> {
         let Some(file) = &config.backend.secret_file else { return Ok(None) };
-        let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
+        let runtime = runtime::single_threaded();
         let runtime = runtime.map_err(|error| error.to_string())?;
         let courier = Arc::new(Courier {
             secret: Secret::read(file.clone())?,

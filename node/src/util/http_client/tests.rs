@@ -2,6 +2,7 @@
 
 use std::sync::atomic::{AtomicUsize, Ordering};
 
+use crate::util::runtime;
 use rcgen::{CertificateParams, KeyPair};
 use rustls::ServerConfig;
 use rustls_pki_types::PrivateKeyDer;
@@ -45,7 +46,7 @@ async fn serve(mut stream: impl AsyncRead + AsyncWrite + Unpin, answer: String) 
 
 /// Runs a test with servers on its own thread.
 fn run(test: impl Future<Output = ()>) {
-    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
+    let runtime = runtime::single_threaded().unwrap();
     tokio::task::LocalSet::new().block_on(&runtime, test);
 }
 
