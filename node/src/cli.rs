@@ -11,7 +11,6 @@ mod doctor;
 mod drain;
 mod explain;
 mod history;
-mod http;
 mod publish;
 mod rebalance;
 mod resolve;

@@ -303,7 +303,7 @@ fn status_as_json_carries_the_verdict_and_the_cluster() {
     assert_eq!((code, &answer["healthy"]), (4, &serde_json::json!(false)));
     assert_eq!(answer["complaints"][0], "the asked node is not ready");
     assert_eq!(answer["cluster"]["members"][0]["slots"], 4096);
-    assert_eq!(asked.join().unwrap(), ["GET /readyz HTTP/1.0", "GET /api/cluster HTTP/1.0"]);
+    assert_eq!(asked.join().unwrap(), ["GET /readyz HTTP/1.1", "GET /api/cluster HTTP/1.1"]);
 }
 
 #[test]

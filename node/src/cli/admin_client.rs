@@ -2,15 +2,40 @@
 //!
 //! Invariant: each way to fail has the exit code of interface.md 3.
 
-use std::path::PathBuf;
+use std::{
+    io::{self, BufRead, BufReader, Read},
+    path::PathBuf,
+    time::Duration,
+};
 
+use bytes::{Buf, Bytes};
 use clap::Args;
+use http::{HeaderMap, HeaderValue, StatusCode, header};
+use http_body_util::BodyExt;
+use hyper::body::Incoming;
+use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use serde::{Serialize, de::DeserializeOwned};
 use serde_json::Value;
+use tokio::runtime::Runtime;
 
 use super::Exit;
-use super::http::{self, Answer, HttpError, encoded};
-use crate::{config::read_api_key, util::terminal::printable_json};
+use crate::{
+    config::read_api_key,
+    util::{
+        http_client::{Answer, Client, HttpError, Limits},
+        runtime,
+        terminal::printable_json,
+    },
+};
+
+/// The largest response that is read.
+const ANSWER_BYTES_MAX: usize = 8 << 20;
+/// How long connecting may take, and a request that the node answers by itself.
+const PROBE_TIMEOUT: Duration = Duration::from_secs(3);
+/// How long a call may take that involves other nodes.
+const CALL_TIMEOUT: Duration = Duration::from_secs(12);
+/// Everything but the unreserved characters of a URL (RFC 3986, 2.3).
+const RESERVED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'.').remove(b'_').remove(b'~');
 
 /// Which node is asked, and how.
 #[derive(Clone, Debug, Args)]
@@ -28,8 +53,14 @@ pub(super) struct AskArgs {
 
 #[derive(Debug, thiserror::Error)]
 pub(super) enum AskError {
-    #[error(transparent)]
-    Http(#[from] HttpError),
+    #[error("{0:?} is not an address such as http://127.0.0.1:3001")]
+    Address(String),
+    #[error("{0}")]
+    Unreachable(String),
+    #[error("the answer is not HTTP")]
+    Malformed,
+    #[error("the answer is longer than {0} bytes")]
+    TooLong(usize),
     #[error("no key: {0}")]
     Key(String),
     #[error("answered {status}: {body}")]
@@ -38,49 +69,110 @@ pub(super) enum AskError {
     Unreadable(#[from] serde_json::Error),
 }
 
+impl From<HttpError> for AskError {
+    fn from(error: HttpError) -> AskError {
+        let message = error.to_string();
+        match error {
+            HttpError::Unreachable(cause) => AskError::Unreachable(cause.io.unwrap_or(message)),
+            HttpError::Timeout(_) => AskError::Unreachable(message),
+            HttpError::Broken(cause) => cause.io.map_or(AskError::Malformed, AskError::Unreachable),
+            HttpError::TooLong(bytes) => AskError::TooLong(bytes),
+        }
+    }
+}
+
+/// Whether the probe at `path` passes on the admin port `admin`.
+pub(super) fn probe(admin: &str, path: &str) -> Result<bool, AskError> {
+    Ok(get_without_key(admin, path)?.status == StatusCode::OK)
+}
+
+/// The response to `GET path`, whatever its status. The timeout is that of a probe.
+pub(super) fn get_without_key(admin: &str, path: &str) -> Result<Answer, AskError> {
+    let (runtime, client) = client(admin, path, PROBE_TIMEOUT)?;
+    Ok(runtime.block_on(client.get(HeaderMap::new()))?)
+}
+
 /// What `GET path` answers with 200.
 pub(super) fn get<T: DeserializeOwned>(node: &AskArgs, path: &str) -> Result<T, AskError> {
-    read(&http::call(&node.admin, path, node.key()?.as_deref(), None)?)
+    let (headers, (runtime, client)) = (node.headers()?, client(&node.admin, path, CALL_TIMEOUT)?);
+    read(&runtime.block_on(client.get(headers))?)
 }
 
 /// What `POST path` answers with 200.
 pub(super) fn post<T: DeserializeOwned>(node: &AskArgs, path: &str, order: &impl Serialize) -> Result<T, AskError> {
-    read(&http::call(&node.admin, path, node.key()?.as_deref(), Some(&serde_json::to_string(order)?))?)
+    let (headers, (runtime, client)) = (node.headers()?, client(&node.admin, path, CALL_TIMEOUT)?);
+    read(&runtime.block_on(client.post(headers, serde_json::to_vec(order)?.into()))?)
 }
 
 /// The lines that `GET path` answers with 200, as they come.
-pub(super) fn lines(
-    node: &AskArgs,
-    path: &str,
-) -> Result<impl Iterator<Item = std::io::Result<String>> + use<>, AskError> {
-    http::lines(&node.admin, path, node.key()?.as_deref())?.map_err(|answer| refused(&answer))
+pub(super) fn lines(node: &AskArgs, path: &str) -> Result<impl Iterator<Item = io::Result<String>> + use<>, AskError> {
+    let (headers, (runtime, client)) = (node.headers()?, client(&node.admin, path, CALL_TIMEOUT)?);
+    let body = runtime.block_on(client.stream(headers))?.map_err(|answer| refused(&answer))?;
+    Ok(BufReader::new(BodyReader { body, unread: Bytes::new(), runtime }).lines())
+}
+
+/// One segment of a path, or one value of a query, whatever it holds.
+pub(super) fn encoded(text: &str) -> String {
+    utf8_percent_encode(text, RESERVED).to_string()
+}
+
+/// A client for `path` on the admin port `admin`, which is `http://HOST:PORT`, and a runtime to drive it.
+fn client(admin: &str, path: &str, timeout: Duration) -> Result<(Runtime, Client), AskError> {
+    let authority = admin.strip_prefix("http://").unwrap_or(admin).trim_end_matches('/');
+    let has_port = authority.rsplit_once(':').is_some_and(|(_, port)| port.parse::<u16>().is_ok());
+    let url = format!("http://{authority}{path}").parse().ok();
+    let url = url.filter(|_| has_port && !authority.contains(['/', '?', '#']));
+    let url = url.ok_or_else(|| AskError::Address(admin.to_owned()))?;
+    let limits = Limits { timeout, answer_bytes: ANSWER_BYTES_MAX, concurrency: 1 };
+    let client = Client::with_connect_timeout(&url, PROBE_TIMEOUT, limits).map_err(AskError::Unreachable)?;
+    Ok((runtime::single_threaded().map_err(|error| AskError::Unreachable(error.to_string()))?, client))
+}
+
+/// Reads a streamed response body, blocking.
+struct BodyReader {
+    body: Incoming,
+    unread: Bytes,
+    runtime: Runtime,
+}
+
+impl Read for BodyReader {
+    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
+        while self.unread.is_empty() {
+            let Some(frame) = self.runtime.block_on(self.body.frame()) else { return Ok(0) };
+            self.unread = frame.map_err(io::Error::other)?.into_data().unwrap_or_default();
+        }
+        (&mut self.unread).reader().read(buffer)
+    }
+}
+
+impl AskArgs {
+    fn headers(&self) -> Result<HeaderMap, AskError> {
+        let mut headers = HeaderMap::from_iter([(header::ACCEPT, HeaderValue::from_static("application/json"))]);
+        if let Some(file) = &self.key_file {
+            let bearer = [b"Bearer ", &read_api_key(file).map_err(AskError::Key)?[..]].concat();
+            let bearer = HeaderValue::from_bytes(&bearer).map_err(|error| AskError::Key(error.to_string()))?;
+            headers.insert(header::AUTHORIZATION, bearer);
+        }
+        Ok(headers)
+    }
 }
 
 fn read<T: DeserializeOwned>(answer: &Answer) -> Result<T, AskError> {
-    if answer.status == 200 { Ok(serde_json::from_slice(&answer.body)?) } else { Err(refused(answer)) }
+    if answer.status == StatusCode::OK { Ok(serde_json::from_slice(&answer.body)?) } else { Err(refused(answer)) }
 }
 
 fn refused(answer: &Answer) -> AskError {
     let body = String::from_utf8_lossy(&answer.body).chars().filter(|c| !c.is_control()).take(300).collect();
-    AskError::Refused { status: answer.status, body }
-}
-
-impl AskArgs {
-    fn key(&self) -> Result<Option<String>, AskError> {
-        let Some(file) = &self.key_file else { return Ok(None) };
-        let key = read_api_key(file).map_err(AskError::Key)?;
-        // A key is text that a header can carry.
-        Ok(Some(String::from_utf8_lossy(&key).into_owned()))
-    }
+    AskError::Refused { status: answer.status.as_u16(), body }
 }
 
 /// Says why there is no answer; the exit code for it.
 pub(super) fn complain(node: &AskArgs, error: &AskError) -> Exit {
     super::complain(format_args!("error: {}: {error}", node.admin));
     match error {
-        AskError::Http(HttpError::Address(_)) | AskError::Key(_) => Exit::Usage,
-        AskError::Http(HttpError::Io(_) | HttpError::Malformed) => Exit::Unreachable,
-        AskError::Refused { .. } | AskError::Unreadable(_) => Exit::Failed,
+        AskError::Address(_) | AskError::Key(_) => Exit::Usage,
+        AskError::Unreachable(_) | AskError::Malformed => Exit::Unreachable,
+        AskError::Refused { .. } | AskError::TooLong(_) | AskError::Unreadable(_) => Exit::Failed,
     }
 }
 
@@ -105,5 +197,71 @@ pub(super) fn pages(node: &AskArgs, path: &str, wanted: &[(&str, Option<&String>
         }
         let Some(next) = page["next"].as_str() else { return exit };
         cursor = format!("&cursor={}", encoded(next));
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::{io::Write, net::TcpListener, thread};
+
+    use super::*;
+
+    /// Serves one request with `response`, and returns the result of `request` and the head that the server received.
+    fn exchange<T>(response: &'static str, request: impl FnOnce(AskArgs) -> T) -> (T, Vec<String>) {
+        let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+        let admin = format!("http://{}", listener.local_addr().unwrap());
+        let server = thread::spawn(move || {
+            let (mut stream, _) = listener.accept().unwrap();
+            let head =
+                BufReader::new(&stream).lines().map(Result::unwrap).take_while(|line| !line.is_empty()).collect();
+            stream.write_all(response.as_bytes()).unwrap();
+            head
+        });
+        (request(AskArgs { admin, key_file: None, json: false }), server.join().unwrap())
+    }
+
+    #[test]
+    fn a_name_is_one_segment_of_the_path() {
+        assert_eq!(encoded("a/b?c d%é-._~"), "a%2Fb%3Fc%20d%25%C3%A9-._~");
+    }
+
+    #[test]
+    fn an_address_needs_a_host_and_a_port_and_nothing_else() {
+        for base in ["", "http://", "http://localhost", "http://:3001", "https://a:1", "http://a:1/x", "http://a b:1"] {
+            assert!(matches!(client(base, "/", PROBE_TIMEOUT), Err(AskError::Address(_))), "{base}");
+        }
+        for base in ["localhost:3001", "http://gw_0:3001/", "http://[::1]:3001"] {
+            assert!(client(base, "/", PROBE_TIMEOUT).is_ok(), "{base}");
+        }
+    }
+
+    #[test]
+    fn garbage_is_no_answer() {
+        for garbage in ["", "SSH-2.0\r\n\r\n", "HTTP/1.1 abc\r\n\r\n", "HTTP/1.1 200 OK\r\n", "HTTP/1.\r\n\r\n"] {
+            let (result, _) = exchange(garbage, |node| probe(&node.admin, "/readyz"));
+            assert!(matches!(result, Err(AskError::Malformed)), "{garbage:?}: {result:?}");
+        }
+    }
+
+    #[test]
+    fn a_closed_port_is_reported_with_the_system_error() {
+        let address = TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap();
+        let error = probe(&address.to_string(), "/readyz").unwrap_err().to_string();
+        assert!(error.starts_with("Connection refused"), "{error}");
+    }
+
+    #[test]
+    fn streamed_lines_may_span_chunks() {
+        let response = "HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n\r\n3\r\na\nb\r\n2\r\nc\n\r\n0\r\n\r\n";
+        let (read, head) = exchange(response, |node| lines(&node, "/tap?x=1").unwrap().collect::<io::Result<Vec<_>>>());
+        assert_eq!(read.unwrap(), ["a", "bc"]);
+        assert_eq!(head[0], "GET /tap?x=1 HTTP/1.1");
+    }
+
+    #[test]
+    fn a_refused_stream_is_reported_with_its_body() {
+        let response = "HTTP/1.1 403 Forbidden\r\nContent-Length: 2\r\n\r\nno";
+        let (error, _) = exchange(response, |node| lines(&node, "/tap").err());
+        assert_eq!(error.unwrap().to_string(), "answered 403: no");
     }
 }

@@ -5,7 +5,7 @@
 
 use clap::Args;
 
-use super::http::encoded;
+use super::admin_client::encoded;
 use super::{Exit, ExplainArgs, admin_client, say};
 use crate::{
     api::{PlacementReport, RightsQuestion, RightsReport, SeatsReport},

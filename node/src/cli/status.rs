@@ -6,7 +6,6 @@
 use std::fmt::Write;
 
 use super::admin_client::{self, AskArgs, AskError};
-use super::http;
 use super::{Exit, StatusArgs, say};
 use crate::api::{ClusterReport, LinkState, MemberReport, OpenReport};
 
@@ -27,7 +26,7 @@ pub(super) fn run(arguments: &StatusArgs) -> Exit {
 
 /// Whether the asked node is ready, and the cluster as it sees it.
 pub(super) fn ask(node: &AskArgs) -> Result<(bool, ClusterReport), AskError> {
-    let ready = http::get(&node.admin, "/readyz")?.status == 200;
+    let ready = admin_client::probe(&node.admin, "/readyz")?;
     Ok((ready, admin_client::get(node, "/api/cluster")?))
 }
 

@@ -9,9 +9,8 @@ use serde_json::Value;
 
 use super::{
     Exit,
-    admin_client::{self, AskArgs},
+    admin_client::{self, AskArgs, encoded},
     complain,
-    http::encoded,
 };
 use crate::util::terminal::{printable, printable_json};
 

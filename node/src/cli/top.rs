@@ -30,7 +30,7 @@ use self::{
 use super::{
     Exit,
     admin_client::{self, AskArgs, AskError},
-    http, say, status,
+    say, status,
 };
 use crate::util::clock;
 
@@ -187,7 +187,7 @@ fn look(arguments: &TopArgs, last: Option<&Answer>) -> Result<Answer, AskError> 
 
 /// Rooms and their members: of the first thousand by name.
 fn rooms(arguments: &TopArgs) -> Result<Vec<(String, u64)>, AskError> {
-    let path = format!("/api/rooms?limit=1000&namespace={}", http::encoded(&arguments.namespace));
+    let path = format!("/api/rooms?limit=1000&namespace={}", admin_client::encoded(&arguments.namespace));
     let page: Value = admin_client::get(&arguments.ask, &path)?;
     let room = |room: &Value| Some((room["room"].as_str()?.to_owned(), room["sockets"].as_u64()?));
     Ok(page["rooms"].as_array().into_iter().flatten().filter_map(room).collect())

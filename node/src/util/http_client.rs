@@ -13,14 +13,14 @@ mod trust;
 pub(crate) use trust::tls;
 
 use std::{
-    fmt,
+    fmt, io, iter,
     path::Path,
     sync::Arc,
     time::{Duration, Instant},
 };
 
 use bytes::{Bytes, BytesMut};
-use http::{Extensions, HeaderMap, HeaderValue, Method, Request, StatusCode, Uri, header};
+use http::{Extensions, HeaderMap, HeaderValue, Method, Request, Response, StatusCode, Uri, header};
 use http_body_util::{BodyExt, Full};
 use hyper::body::Incoming;
 use hyper_util::{
@@ -75,7 +75,7 @@ pub(crate) struct Answer {
 pub(crate) enum HttpError {
     /// No connection was made, and nothing was sent.
     #[error("cannot be reached: {0}")]
-    Unreachable(String),
+    Unreachable(Cause),
     /// The time was up.
     #[error("no answer within {}", humantime::format_duration(*.0))]
     Timeout(Duration),
@@ -84,7 +84,16 @@ pub(crate) enum HttpError {
     TooLong(usize),
     /// The connection broke, or what came is not HTTP.
     #[error("no answer: {0}")]
-    Broken(String),
+    Broken(Cause),
+}
+
+/// Why a connection failed. `Display` shows the whole chain of errors.
+#[derive(Debug, PartialEq, Eq, thiserror::Error)]
+#[error("{chain}")]
+pub(crate) struct Cause {
+    chain: String,
+    /// The message of the I/O error in the chain, if there is one.
+    pub(crate) io: Option<String>,
 }
 
 impl Client {
@@ -94,17 +103,28 @@ impl Client {
     /// # Errors
     /// A sentence that says why nobody could be trusted. Never for plain HTTP.
     pub(crate) fn new(url: &Url, ca_file: Option<&Path>, limits: Limits) -> Result<Client, String> {
-        let connector = Connector::new(url, ca_file)?;
+        Ok(Client::over(Connector::new(url, ca_file, None)?, url, limits))
+    }
+
+    /// A client that gives up connecting after `connect_timeout`, even if a request may take longer.
+    ///
+    /// # Errors
+    /// As [`Client::new`].
+    pub(crate) fn with_connect_timeout(url: &Url, connect_timeout: Duration, limits: Limits) -> Result<Client, String> {
+        Ok(Client::over(Connector::new(url, None, Some(connect_timeout))?, url, limits))
+    }
+
+    fn over(connector: Connector, url: &Url, limits: Limits) -> Client {
         let mut pool = legacy::Client::builder(TokioExecutor::new());
         pool.pool_timer(TokioTimer::new()).pool_idle_timeout(IDLE_MAX).http1_max_buf_size(HEAD_BYTES_MAX);
-        Ok(Client {
+        Client {
             url: url.uri().clone(),
             pool: pool.build(connector.clone()),
             unpooled: pool.pool_max_idle_per_host(0).build(connector),
             large_bodies: Arc::new(Semaphore::new(LARGE_BODIES_MAX)),
             turns: Arc::new(Semaphore::new(limits.concurrency)),
             limits,
-        })
+        }
     }
 
     /// The same client, with another limit for response bodies.
@@ -121,8 +141,24 @@ impl Client {
     ///
     /// # Errors
     /// See [`HttpError`].
-    pub(crate) async fn get(&self) -> Result<Answer, HttpError> {
-        self.ask(Method::GET, HeaderMap::new(), Bytes::new()).await
+    pub(crate) async fn get(&self, headers: HeaderMap) -> Result<Answer, HttpError> {
+        self.ask(Method::GET, headers, Bytes::new()).await
+    }
+
+    /// Gets a response that may never end. The limits do not apply to the body of a 200, which the caller reads; any other
+    /// response is returned complete.
+    ///
+    /// # Errors
+    /// See [`HttpError`].
+    pub(crate) async fn stream(&self, headers: HeaderMap) -> Result<Result<Incoming, Answer>, HttpError> {
+        self.within_limits(async {
+            let response = self.send(Method::GET, headers, Bytes::new()).await?;
+            if response.status() == StatusCode::OK {
+                return Ok(Ok(response.into_body()));
+            }
+            self.collect(response).await.map(Err)
+        })
+        .await
     }
 
     /// Sends JSON to the URL.
@@ -137,28 +173,36 @@ impl Client {
 
     /// Cancel safe: a request that is given up closes its connection.
     async fn ask(&self, method: Method, headers: HeaderMap, body: Bytes) -> Result<Answer, HttpError> {
+        self.within_limits(async { self.collect(self.send(method, headers, body).await?).await }).await
+    }
+
+    async fn within_limits<T>(&self, exchange: impl Future<Output = Result<T, HttpError>>) -> Result<T, HttpError> {
+        let answered = timeout(self.limits.timeout, async {
+            // It is never closed.
+            let _turn = self.turns.acquire().await;
+            exchange.await
+        });
+        answered.await.unwrap_or(Err(HttpError::Timeout(self.limits.timeout)))
+    }
+
+    async fn send(&self, method: Method, headers: HeaderMap, body: Bytes) -> Result<Response<Incoming>, HttpError> {
         let mut request = Request::new(Full::new(body));
         *request.method_mut() = method;
         *request.uri_mut() = self.url.clone();
         *request.headers_mut() = headers;
         let agent = HeaderValue::from_static(concat!("starling/", env!("CARGO_PKG_VERSION")));
         request.headers_mut().insert(header::USER_AGENT, agent);
-        let answered = timeout(self.limits.timeout, async {
-            // It is never closed.
-            let _turn = self.turns.acquire().await;
-            self.exchange(request).await
-        });
-        answered.await.unwrap_or(Err(HttpError::Timeout(self.limits.timeout)))
-    }
-
-    async fn exchange(&self, request: Request<Full<Bytes>>) -> Result<Answer, HttpError> {
         let begun = clock::now();
         let response = match self.pool.request(request.clone()).await {
             // A server may close an idle connection while a request is on its way.
             Err(error) if was_pooled(&error, begun) => self.unpooled.request(request).await,
             response => response,
         };
-        let (head, body) = response.map_err(|error| failed(&error))?.into_parts();
+        response.map_err(|error| failed(&error))
+    }
+
+    async fn collect(&self, response: Response<Incoming>) -> Result<Answer, HttpError> {
+        let (head, body) = response.into_parts();
         let body = match self.read(body).await {
             // The status names the cause better than the size of an error page does.
             Err(HttpError::TooLong(_)) if !head.status.is_success() => Bytes::new(),
@@ -170,7 +214,7 @@ impl Client {
     async fn read(&self, mut body: Incoming) -> Result<Bytes, HttpError> {
         let (mut bytes, mut permit) = (BytesMut::new(), None);
         while let Some(frame) = body.frame().await {
-            let frame = frame.map_err(|error| HttpError::Broken(reasons(&error)))?;
+            let frame = frame.map_err(|error| HttpError::Broken(Cause::of(&error)))?;
             let Some(data) = frame.data_ref() else { continue };
             let length = bytes.len() + data.len();
             if length > self.limits.answer_bytes {
@@ -196,22 +240,24 @@ fn was_pooled(error: &legacy::Error, begun: Instant) -> bool {
 }
 
 fn failed(error: &legacy::Error) -> HttpError {
-    let why = reasons(error);
+    let why = Cause::of(error);
     if error.is_connect() { HttpError::Unreachable(why) } else { HttpError::Broken(why) }
 }
 
-/// What an error says, and what those behind it say: the last one is the one that helps.
-fn reasons(error: &(dyn std::error::Error + 'static)) -> String {
-    let mut all = error.to_string();
-    let mut behind = error.source();
-    while let Some(error) = behind {
-        let reason = error.to_string();
-        if !all.ends_with(&reason) {
-            all = format!("{all}: {reason}");
+impl Cause {
+    fn of(error: &(dyn std::error::Error + 'static)) -> Cause {
+        let mut cause = Cause { chain: error.to_string(), io: None };
+        for source in iter::successors(error.source(), |error| error.source()) {
+            let reason = source.to_string();
+            if !cause.chain.ends_with(&reason) {
+                cause.chain = format!("{}: {reason}", cause.chain);
+            }
+            if source.is::<io::Error>() {
+                cause.io.get_or_insert(reason);
+            }
         }
-        behind = error.source();
+        cause
     }
-    all
 }
 
 impl fmt::Debug for Client {

@@ -18,7 +18,7 @@ use tokio::task::JoinSet;
 
 use super::nodes::{ABSENCE, Nodes, State};
 use super::plan::Plan;
-use crate::cli::{complain, http};
+use crate::cli::{admin_client, complain};
 
 /// How often a node that starts is asked whether it is ready.
 const READY_POLL: Duration = Duration::from_millis(100);
@@ -133,8 +133,8 @@ async fn copy(name: String, pipe: Option<impl AsyncRead + Unpin>) {
 async fn ready(plan: &Plan, index: u16) {
     loop {
         let url = plan.admin_url(index);
-        let asked = tokio::task::spawn_blocking(move || http::get(&url, "/readyz")).await;
-        if matches!(asked, Ok(Ok(answer)) if answer.status == 200) {
+        let asked = tokio::task::spawn_blocking(move || admin_client::probe(&url, "/readyz")).await;
+        if matches!(asked, Ok(Ok(true))) {
             return;
         }
         tokio::time::sleep(READY_POLL).await;

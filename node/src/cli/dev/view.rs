@@ -17,7 +17,7 @@ use super::nodes::{Nodes, Process, State};
 use super::plan::Plan;
 use crate::{
     api::{ClusterReport, LinkReport, LinkState, MemberState, PlacementReport, SeatsReport},
-    cli::http,
+    cli::admin_client,
 };
 
 /// Time between two rounds of questions.
@@ -118,7 +118,7 @@ async fn ask_all(plan: &Plan, processes: &[Process], room: &str) -> Heard {
 }
 
 fn ask<T: DeserializeOwned>(url: &str, path: &str) -> Option<T> {
-    let answer = http::get(url, path).ok().filter(|answer| answer.status == 200)?;
+    let answer = admin_client::get_without_key(url, path).ok().filter(|answer| answer.status == 200)?;
     serde_json::from_slice(&answer.body).ok()
 }
 

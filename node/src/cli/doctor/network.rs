@@ -7,9 +7,10 @@ use std::io::ErrorKind;
 use std::net::{SocketAddr, TcpListener, UdpSocket};
 use std::time::Duration;
 
-use super::super::{http, resolve::resolve};
+use super::super::resolve::resolve;
 use super::Finding;
 use crate::{
+    cli::admin_client,
     config::Config,
     extensions::redis,
     util::{clock, tls_pair::Pair},
@@ -23,7 +24,7 @@ pub(super) fn is_running(config: &Config) -> bool {
     let address = config.server.admin_listen;
     let ip = if address.ip().is_unspecified() { "127.0.0.1".to_owned() } else { address.ip().to_string() };
     let host = if ip.contains(':') { format!("[{ip}]") } else { ip };
-    http::get(&format!("http://{host}:{}", address.port()), "/livez").is_ok_and(|answer| answer.status == 200)
+    admin_client::probe(&format!("http://{host}:{}", address.port()), "/livez").unwrap_or(false)
 }
 
 /// Whether the node can have its ports.

@@ -7,7 +7,7 @@
 
 use std::{sync::Arc, time::Duration};
 
-use http::StatusCode;
+use http::{HeaderMap, StatusCode};
 use tokio::{
     sync::{Notify, Semaphore, watch},
     time::{sleep, timeout},
@@ -78,7 +78,7 @@ impl Issuer {
     }
 
     async fn fetch(&self, algorithm: Algorithm) -> Result<Found, String> {
-        let answer = self.client.get().await.map_err(|error| format!("auth.jwt.jwks: {error}"))?;
+        let answer = self.client.get(HeaderMap::new()).await.map_err(|error| format!("auth.jwt.jwks: {error}"))?;
         if answer.status != StatusCode::OK {
             return Err(format!("auth.jwt.jwks is answered {}", answer.status));
         }

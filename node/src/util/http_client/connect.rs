@@ -7,7 +7,7 @@ use std::{
     path::Path,
     pin::Pin,
     task::{Context, Poll},
-    time::Instant,
+    time::{Duration, Instant},
     vec,
 };
 
@@ -31,10 +31,11 @@ pub(super) struct Connector(HttpsConnector<HttpConnector<Resolver>>);
 
 impl Connector {
     /// `ca_file` is read now, and only if `url` needs TLS.
-    pub(super) fn new(url: &Url, ca_file: Option<&Path>) -> Result<Connector, String> {
+    pub(super) fn new(url: &Url, ca_file: Option<&Path>, timeout: Option<Duration>) -> Result<Connector, String> {
         let tls = if url.is_secure() { trust::tls(ca_file)? } else { trust::untrusting()? };
         let mut tcp = HttpConnector::new_with_resolver(Resolver);
         tcp.set_nodelay(true);
+        tcp.set_connect_timeout(timeout);
         tcp.enforce_http(false);
         let builder = HttpsConnectorBuilder::new().with_tls_config(tls).https_or_http().enable_http1();
         Ok(Connector(builder.wrap_connector(tcp)))

@@ -63,7 +63,7 @@ fn requests_that_follow_each_other_share_a_connection() {
     run(async {
         let (url, connections) = server(HELLO.to_owned()).await;
         let client = client(&url, LIMITS);
-        assert_eq!(client.get().await.unwrap().body, "hello");
+        assert_eq!(client.get(HeaderMap::new()).await.unwrap().body, "hello");
         assert_eq!(client.post(HeaderMap::new(), Bytes::from_static(b"{}")).await.unwrap().status, StatusCode::OK);
         assert_eq!(connections.load(Ordering::Relaxed), 1);
     });
@@ -74,7 +74,7 @@ fn a_redirect_is_an_answer_like_any_other() {
     run(async {
         let moved = "HTTP/1.1 302 Found\r\nLocation: http://169.254.169.254/\r\nContent-Length: 0\r\n\r\n";
         let (url, _) = server(moved.to_owned()).await;
-        assert_eq!(client(&url, LIMITS).get().await.unwrap().status, StatusCode::FOUND);
+        assert_eq!(client(&url, LIMITS).get(HeaderMap::new()).await.unwrap().status, StatusCode::FOUND);
     });
 }
 
@@ -83,7 +83,7 @@ fn an_answer_that_is_too_long_is_not_read_to_its_end() {
     run(async {
         let endless = format!("HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n\r\n7d0\r\n{}\r\n", "x".repeat(2_000));
         let (url, _) = server(endless).await;
-        assert_eq!(client(&url, LIMITS).get().await.unwrap_err(), HttpError::TooLong(1_000));
+        assert_eq!(client(&url, LIMITS).get(HeaderMap::new()).await.unwrap_err(), HttpError::TooLong(1_000));
     });
 }
 
@@ -94,7 +94,7 @@ fn who_waits_for_a_turn_waits_within_his_own_time() {
         let limits = Limits { timeout: Duration::from_millis(500), concurrency: 1, ..LIMITS };
         let client = client(&url, limits);
         let begun = clock::now();
-        let (first, second) = tokio::join!(client.get(), client.get());
+        let (first, second) = tokio::join!(client.get(HeaderMap::new()), client.get(HeaderMap::new()));
         assert_eq!(first.unwrap_err(), HttpError::Timeout(limits.timeout));
         assert_eq!(second.unwrap_err(), HttpError::Timeout(limits.timeout));
         assert!(begun.elapsed() < 2 * limits.timeout, "the second had a time of its own after the first's");
@@ -105,10 +105,10 @@ fn who_waits_for_a_turn_waits_within_his_own_time() {
 fn who_is_not_there_is_told_apart_from_who_talks_nonsense() {
     run(async {
         let gone = TcpListener::bind("127.0.0.1:0").await.unwrap().local_addr().unwrap();
-        let error = client(&url(&format!("http://{gone}/")), LIMITS).get().await.unwrap_err();
-        assert!(matches!(&error, HttpError::Unreachable(why) if why.contains("refused")), "{error}");
+        let error = client(&url(&format!("http://{gone}/")), LIMITS).get(HeaderMap::new()).await.unwrap_err();
+        assert!(matches!(&error, HttpError::Unreachable(why) if why.to_string().contains("refused")), "{error}");
         let (url, _) = server("SSH-2.0-OpenSSH\r\n\r\n".to_owned()).await;
-        let error = client(&url, LIMITS).get().await.unwrap_err();
+        let error = client(&url, LIMITS).get(HeaderMap::new()).await.unwrap_err();
         assert!(matches!(error, HttpError::Broken(_)), "{error}");
     });
 }
@@ -139,7 +139,7 @@ fn a_certificate_is_believed_only_if_its_authority_is() {
         std::fs::write(&own, certificate.pem()).unwrap();
         let foreign = CertificateParams::new(["localhost".to_owned()]).unwrap();
         std::fs::write(&other, foreign.self_signed(&KeyPair::generate().unwrap()).unwrap().pem()).unwrap();
-        let ask = async |ca: &Path| Client::new(&url, Some(ca), LIMITS).unwrap().get().await;
+        let ask = async |ca: &Path| Client::new(&url, Some(ca), LIMITS).unwrap().get(HeaderMap::new()).await;
         assert_eq!(ask(&own).await.unwrap().body, "hello");
         assert!(matches!(ask(&other).await, Err(HttpError::Unreachable(_))));
         std::fs::write(&other, "no certificate").unwrap();
