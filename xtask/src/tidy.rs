@@ -3,7 +3,9 @@
 //! Invariants: a rule is a pure function from a path and a text (or a manifest, or the lock file) to findings, each with a
 //! test on a bad example; the tree is walked once; findings come out in the order of their paths.
 
+mod layers;
 mod manifests;
+mod production;
 mod source;
 mod text;
 mod versions;
@@ -66,10 +68,13 @@ fn check(files: &[File]) -> Result<Vec<Finding>> {
     for file in files {
         findings.extend(text::check(&file.path, &file.text));
         if file.path.ends_with(".rs") {
-            findings.extend(source::check(&file.path, &file.text));
+            findings.extend(source::opening(file));
         }
     }
-    findings.extend(source::confined(files));
+    let sources = production::of(files);
+    findings.extend(sources.iter().filter_map(source::length));
+    findings.extend(sources.iter().flat_map(layers::check));
+    findings.extend(source::confined(&sources));
     findings.extend(manifests::check(files)?);
     findings.extend(versions::check(files)?);
     findings.sort();

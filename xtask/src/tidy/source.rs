@@ -1,27 +1,27 @@
 //! Rules about Rust sources: how a file opens, how long it may be, and which crate is named where.
 //!
-//! Invariant: production lines are those before a file's `#[cfg(test)]` module; test files have none.
+//! All rules but `opening` take production code (see `production`).
 
-use super::{File, Finding};
+use super::{File, Finding, production::within};
 
-/// Production lines that a file may have.
-const LINES_MAX: usize = 400;
+/// Lines of production code that a file may have. Comments and blank lines do not count.
+const LINES_MAX: usize = 350;
 
 /// Crates that only one place may name in code, so that replacing them touches one place. The folder named `x/` stands for
 /// `x.rs` and everything below `x/`.
 const CONFINED: [(&str, &str); 2] = [("hashring", "mesh/src/ring"), ("bincode", "mesh/src/wire")];
 
-/// The rules that look at one file.
-pub(super) fn check(path: &str, text: &str) -> Vec<Finding> {
-    let mut findings = Vec::new();
-    if !text.starts_with("//!") {
-        findings.push(Finding::at(path, 1, "open the file with `//!`: one sentence what it is, then its invariants"));
-    }
-    let lines = production(path, text).count();
-    if lines > LINES_MAX {
-        findings.push(Finding::of(path, format!("{lines} production lines, at most {LINES_MAX}: split the state")));
-    }
-    findings
+/// A file opens with its module doc.
+pub(super) fn opening(file: &File) -> Option<Finding> {
+    let what = "open the file with `//!`: one sentence what it is, then its invariants";
+    (!file.text.starts_with("//!")).then(|| Finding::at(&file.path, 1, what))
+}
+
+/// A file has at most `LINES_MAX` lines of code.
+pub(super) fn length(file: &File) -> Option<Finding> {
+    let lines = file.text.lines().filter(|line| !line.trim().is_empty()).count();
+    let what = format!("{lines} lines of production code, at most {LINES_MAX}: split the state");
+    (lines > LINES_MAX).then(|| Finding::of(&file.path, what))
 }
 
 /// Crates that are confined to a place: hashring, bincode, and sled to whichever single file holds it.
@@ -40,54 +40,40 @@ pub(super) fn confined(files: &[File]) -> Vec<Finding> {
     findings
 }
 
-/// The lines that ship: everything before the test module, nothing of a test file.
-fn production<'a>(path: &str, text: &'a str) -> impl Iterator<Item = &'a str> {
-    let test_file = path.contains("/tests/") || path.ends_with("/tests.rs");
-    text.lines().take_while(move |line| !test_file && line.trim_end() != "#[cfg(test)]")
-}
-
 /// Files whose shipped code, not its comments, names the crate.
 fn naming<'a>(files: &'a [File], name: &'a str) -> impl Iterator<Item = &'a File> {
     let path = format!("{name}::");
-    files.iter().filter(|file| file.path.ends_with(".rs")).filter(move |file| {
-        let mut code = production(&file.path, &file.text).map(|line| line.split("//").next().unwrap_or(line));
-        code.any(|line| line.match_indices(&path).any(|(at, _)| starts_a_path(line, at)))
-    })
+    files.iter().filter(move |file| file.text.match_indices(&path).any(|(at, _)| starts_a_path(&file.text, at)))
 }
 
-/// Whether the name at this byte stands alone: not the tail of a longer identifier and not quoted.
-fn starts_a_path(line: &str, at: usize) -> bool {
-    let before = line[..at].chars().next_back();
-    !before.is_some_and(|c| c.is_alphanumeric() || matches!(c, '_' | '"' | '`'))
-}
-
-fn within(path: &str, place: &str) -> bool {
-    path == format!("{place}.rs") || path.starts_with(&format!("{place}/"))
+/// Whether the name at this byte stands alone: not the tail of a longer identifier.
+fn starts_a_path(code: &str, at: usize) -> bool {
+    let before = code[..at].chars().next_back();
+    !before.is_some_and(|c| c.is_alphanumeric() || c == '_')
 }
 
 #[cfg(test)]
 mod tests {
-    use super::*;
+    use super::{super::production, *};
 
     fn file(path: &str, text: &str) -> File {
-        File { path: path.to_owned(), text: text.to_owned() }
+        production::of(&[File { path: path.to_owned(), text: text.to_owned() }]).remove(0)
     }
 
     #[test]
     fn a_file_without_an_opening_sentence_is_found() {
-        assert_eq!(check("a/src/x.rs", "use std::fmt;\n").len(), 1);
-        assert_eq!(check("a/src/x.rs", "//! Says what it is.\nuse std::fmt;\n"), []);
+        let opening = |text: &str| opening(&File { path: "a/src/x.rs".to_owned(), text: text.to_owned() });
+        assert!(opening("use std::fmt;\n").is_some());
+        assert_eq!(opening("//! Says what it is.\nuse std::fmt;\n"), None);
     }
 
     #[test]
-    fn the_length_limit_counts_what_ships_and_nothing_else() {
-        let exactly = format!("//! Long.\n{}", "x\n".repeat(LINES_MAX - 1));
-        assert_eq!(check("a/src/x.rs", &exactly), []);
-        let more = format!("{exactly}x\n");
-        assert_eq!(check("a/src/x.rs", &more).len(), 1);
-        assert_eq!(check("a/src/x/tests.rs", &more), []);
-        let tests_after = format!("{exactly}#[cfg(test)]\n{}", "x\n".repeat(900));
-        assert_eq!(check("a/src/x.rs", &tests_after), []);
+    fn the_length_limit_counts_production_code_only() {
+        let length = |text: String| length(&file("a/src/x.rs", &text));
+        let full = "// A comment.\nx();\n\n".repeat(LINES_MAX);
+        assert_eq!(length(format!("{full}#[cfg(test)]\nmod tests {{\n{full}}}\n")), None);
+        assert!(length(format!("{full}x();\n")).is_some());
+        assert!(length(format!("#[cfg(test)]\nmod tests;\n{full}x();\n")).is_some());
     }
 
     #[test]
