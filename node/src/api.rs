@@ -1,13 +1,15 @@
-//! The admin port: the HTTP API for backends and operators, probes, metrics, a status page.
+//! The admin port: the HTTP API for backends and operators, health probes, metrics and a status page.
 //!
-//! How to read it: `calls` is the table of everything that can be asked; `access` says who may; `say`, `sockets`, `rooms` and
-//! `operate` do it, with the verbs that embedding programs have (`handler::Node`).
+//! `serve` accepts connections and `access` checks the API key. `routes` is the table of all endpoints, from which
+//! `openapi` is generated. The endpoints are in `publish`, `sockets`, `rooms`, `tap`, `operations` and `rights`. They
+//! use the same operations as embedding programs, and reach higher layers through the traits in [`State`].
 //!
 //! Invariants:
-//! - probes and metrics answer everybody; everything else is for holders of keys, or for loopback where there is none;
-//! - a probe takes no lock and asks no other thread: a stuck node says so instead of hanging;
-//! - every error is JSON `{code, message}`. No GET has an effect, and no page of another site can ask for one;
-//! - whatever is asked of the cluster is answered in time, and says which nodes were not heard.
+//! - Probes and metrics need no authentication. Everything else needs an API key, or a loopback listener if no key is
+//!   configured.
+//! - A probe takes no lock and waits for no other thread, so a stuck node reports a failure instead of hanging.
+//! - Every error is JSON `{code, message}`. A GET has no side effects, and a cross-origin page cannot cause any.
+//! - Cluster-wide requests have a deadline, and their responses list the nodes that did not reply.
 
 mod access;
 mod body;

@@ -1,7 +1,13 @@
-//! A node from start to stop, in order: store, mesh, shards, admin port; and the reverse.
+//! The lifecycle of a node. It starts the store, the mesh, the shards and the admin port, and stops them in reverse.
 //!
-//! Invariants: whatever can fail at the start fails before a client is served, with one sentence that says what; a stop
-//! begins with readiness and ends with the store; the last thing written is the clean marker.
+//! `start` builds the state and spawns the threads. `shard_thread` is the event loop of a shard, and `mesh_events`
+//! routes what peers send to the shards. `reload` applies a changed configuration. `drain` and `handover` are the
+//! graceful shutdown.
+//!
+//! Invariants:
+//! - Startup errors occur before any client is served, each with a one-sentence message.
+//! - Shutdown begins by failing readiness and ends by closing the store.
+//! - The last write to the store is the clean shutdown marker.
 
 mod drain;
 mod handover;

@@ -1,7 +1,12 @@
-//! The command line: `starling serve` and the commands around it.
+//! The command line: `starling serve` and the operator commands.
 //!
-//! Invariants: exit codes are those of interface.md 3; what a command answers goes to standard output, everything else to
-//! standard error; a closed pipe ends the output and nothing else.
+//! Each command has a module of its name. `admin_client` calls a running node, `sources` collects the configuration,
+//! and `archive` is the file format of `starling history`.
+//!
+//! Invariants:
+//! - Exit codes are those of [`Exit`].
+//! - A command's result goes to standard output, and everything else to standard error.
+//! - A closed pipe ends the output but is not an error.
 
 mod admin_client;
 pub(crate) mod archive;

@@ -1,7 +1,12 @@
-//! The cluster as the admin port and the metrics show it.
+//! Status and operations that span nodes. This layer implements the traits of the admin port.
 //!
-//! Invariants: bounded time: a peer that does not answer is `silent`, never waited for; a node without a mesh is a
-//! cluster of one that owns everything.
+//! - Status: this file, `load`, `placement`, `changes`.
+//! - Moving connections: `rebalance`, and `shedder`, which a drain also uses.
+//! - Keys and tokens: `key` (rotation of the cluster key), `auth_admin` (explain and revoke), `revocation`.
+//!
+//! Invariants:
+//! - Reports take bounded time: a peer that does not reply is listed in `silent`.
+//! - A node without a mesh is reported as a cluster of one that owns every slot.
 
 pub(crate) mod auth_admin;
 pub(crate) mod key;

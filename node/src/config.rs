@@ -1,12 +1,14 @@
-//! The configuration of one node: a typed tree, read once from a TOML file, the environment and flags, in this order.
+//! The configuration of one node: a typed tree, read from a TOML file, the environment and flags, in that order.
+//!
+//! [`load`] reads the sources (`source`) into the keys (`key`, which explains how to add one), fills in `defaults` and
+//! validates the result (`check`). `render` prints a configuration, `reload` compares two, and `preflight` checks one
+//! against the machine. Most other modules define one section.
 //!
 //! Invariants:
-//! - A `Config` that left [`load`] is complete and checked: no reader validates again, nothing is optional by accident.
-//! - Every key exists once, in [`KEYS`] (how to add one: `key`): parsing, `config show`, `config env` and the example file are made from that table.
-//! - A key this version does not implement is refused as unknown; nothing is accepted and then ignored.
-//! - All problems are reported together, one line each, and none of them has a side effect.
-//!
-//! Rules: interface.md 3 and 4.
+//! - A `Config` returned by [`load`] is complete and validated. No reader validates it again.
+//! - Every key is defined once, in [`KEYS`]. Parsing, `config show`, `config env` and the example file derive from it.
+//! - A key that this version does not implement is refused as unknown. No key is accepted and then ignored.
+//! - All problems are reported together, one per line, and loading has no side effects.
 
 mod admin;
 mod auth;

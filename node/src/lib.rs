@@ -1,15 +1,35 @@
-//! A Starling node: the gateway that Socket.IO clients connect to, and that forms a cluster with its like.
+//! A Starling node: the gateway that Socket.IO clients connect to, and that forms a cluster with other nodes.
 //!
-//! How to read it, in one sitting: `gateway` (what a shard does: join, leave, publish, read history) → `gateway/fanout`
-//! (the hot path) → `room` and `outbox` (a room's turn, and who lags) → `shard` and `run` (the loop around it) → `server` and
-//! `transport` (how clients get in) → `handler` and `builtin` (what is done with events) → `peers` (what other nodes say) → `forward`
-//! (clients whose session is elsewhere) → `bridge` (programs and old servers behind Redis) → `api` and `admin_ui` (those
-//! who operate it) → `app` (start and stop).
+//! To embed a node, implement [`handler::Handler`] and pass it to [`app::serve_with`].
 //!
-//! Invariants:
-//! - threads share nothing but `Context`; they exchange messages (`message`, `mailbox`);
-//! - one shard owns a connection, its memberships and the slots `slot % shards == shard`; nothing of it is locked;
-//! - protocol, mesh and persistence do not know each other: this crate composes them.
+//! # Layers
+//!
+//! Each folder is a layer. It may import only the layers above it in this table, which `cargo xtask tidy` checks.
+//!
+//! | Layer | Contents |
+//! |---|---|
+//! | [`metrics`] | Prometheus metrics |
+//! | `util` | Building blocks that hold no node state |
+//! | [`config`] | Parsing and validation of the configuration |
+//! | [`policy`] | Authorization and retention rules |
+//! | `state` | State that all threads share: settings, authentication, connection limits, shutdown |
+//! | `shard` | One thread's connections, rooms and fan-out, and the [`handler`] API |
+//! | `server` | The client port: HTTP, WebSocket, TLS, forwarding to other nodes |
+//! | [`api`] | The admin port |
+//! | `cluster` | Status and operations that span nodes |
+//! | `extensions` | Built-in events, backend hooks and webhooks, the Redis bridge, the Admin UI |
+//! | [`app`] | Threads, wiring, startup and shutdown |
+//! | [`cli`] | The commands of the `starling` binary |
+//!
+//! To follow a message, read `server` (a client connects), `shard::gateway` (it joins and publishes), `shard::room`
+//! (members receive) and `app::mesh_events` (other nodes take part).
+//!
+//! # Invariants
+//!
+//! - Threads share only `NodeState` and the shards' `Context`. They send everything else through mailboxes.
+//! - One shard owns a connection, its memberships, and the slots with `slot % shards == shard`. None of this state
+//!   needs a lock.
+//! - The `protocol`, `mesh` and `persistence` crates do not depend on each other. This crate composes them.
 
 pub mod api;
 pub mod app;

@@ -1,10 +1,14 @@
-//! Every number this node tells about itself.
+//! The node's Prometheus metrics.
+//!
+//! [`Metrics`] lists them all. `label` defines the label values, `by` keeps one series per value, `histogram` defines
+//! the buckets, and `process` reads what the kernel reports.
 //!
 //! Invariants:
-//! - Built once, before any thread starts; handles are shared by `Arc` and touched without a lock.
-//! - Every series exists from the start, so that a rate is right from the first event on.
-//! - Labels are closed sets of words: never a room, a user, a session, an address (operators.md 3.6).
-//! - Base units: seconds, bytes. Names: `starling_` + field, counters end in `_total`; `process_*` as Prometheus has them.
+//! - The metrics are built once, before any thread starts. Handles are shared by `Arc` and updated without a lock.
+//! - Every series exists from the start, so that rates are correct from the first event.
+//! - Label values are fixed sets. A room, user, session or address is never a label value.
+//! - Units are seconds and bytes. A name is `starling_` plus the field name, and counters end in `_total`.
+//!   `process_*` metrics follow the Prometheus conventions.
 
 mod by;
 mod histogram;

@@ -1,8 +1,14 @@
-//! The client port: HTTP/1.1 by hyper behind the `door`, requests given to whom they are for.
+//! The client port: serves HTTP/1.1 with hyper and routes each request.
 //!
-//! Invariants: the order of checks is the reference server's (`protocol.md` 5): transport, origin, session, then method,
-//! upgrade and version; a session keeps its version; every answer carries the CORS headers its origin may see; a header block
-//! is bounded in bytes, number and time.
+//! `acceptor` accepts a connection and completes TLS (`tls`). `site` serves the health check and the `assets`. An
+//! Engine.IO request passes `remote_addr` and `cors`, and `websocket` if it is an upgrade. `home` then routes it to
+//! `transport` if its session is on this node, or else to `forward`.
+//!
+//! Invariants:
+//! - Checks run in the order of the reference server: transport, origin, session, then method, upgrade and version.
+//! - A session keeps its protocol version.
+//! - Every response carries the CORS headers that apply to the request's origin.
+//! - Request headers are limited in size, number and time.
 
 mod acceptor;
 pub mod assets;

@@ -1,7 +1,17 @@
-//! One shard as its tasks hold it: the gateway of this thread, and the way to give it something.
+//! One thread's share of the clients and rooms. [`Shard`] is the handle through which the thread's tasks use it.
 //!
-//! Invariants: the gateway is borrowed only inside `with`, which never awaits; every input ends by waking the turn; every
-//! task that has something to finish is on one tracker and ends with the shard.
+//! - `gateway` is the state machine: it takes client input and `message`s from other threads, and runs in turns.
+//! - `handler` is the API for application code. It depends on `gateway`, and `gateway` on it: the gateway calls the
+//!   handler, and the handler's `Socket` borrows the gateway.
+//! - Per connection: `connection`, `client_limiter`, `recovery`, `poll_reply`, and for WebSockets `outbox`,
+//!   `ws_writer`, `tcp` and `raw_socket`.
+//! - Per room: `room`.
+//! - Beyond the shard: `context`, `commands`, `forwarded`, `export`, `counters`.
+//!
+//! Invariants:
+//! - The gateway is never borrowed across an await.
+//! - Every input through `with` wakes the turn loop.
+//! - Every task that has work to finish is on one tracker, and ends with the shard.
 
 pub(crate) mod client_limiter;
 pub(crate) mod commands;

@@ -1,4 +1,9 @@
-//! State that all threads of a node share.
+//! State that all threads of a node share. [`NodeState`] holds one of each part, and none of them knows about shards.
+//!
+//! - Configuration in force: `settings`, `client_limits`.
+//! - Admission of clients: `auth` (tokens), `admission` and `ip_limits` (connection limits), `refusal` (error codes).
+//! - Condition of the process: `health`, `threads`, `memory`, `shutdown`, `forwarding`.
+//! - Sets that every node has a copy of: `replicated_set` and `anti_entropy`, used for `tombstones` and revoked tokens.
 
 pub(crate) mod admission;
 pub(crate) mod anti_entropy;

@@ -1,4 +1,11 @@
-//! Small building blocks that hold no node state.
+//! Building blocks that hold no node state.
+//!
+//! - Time and pacing: `clock`, `rate`, `pace`.
+//! - Threads and memory: `runtime`, `mailbox`, `pressure`.
+//! - Names and encodings: `names`, `conn_key`, `sid_keys`, `envelope`.
+//! - HTTP: `http_client`, `http_syntax`, `proxy_protocol`, `query`, `url`.
+//! - Key and certificate files: `key_file`, `certificate`, `tls_pair`, `file_watch`.
+//! - Safe output of client text: `log_limit`, `terminal`.
 
 pub(crate) mod certificate;
 pub(crate) mod clock;

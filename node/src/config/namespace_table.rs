@@ -1,8 +1,8 @@
 //! Finds the `[[namespace]]` that applies to a name.
 //!
 //! Invariants:
-//! - An exact name wins over every pattern, and a more specific pattern over a less specific one. The order in the file
-//!   never counts, so reordering it moves no namespace to other rules.
+//! - An exact name wins over every pattern, and a more specific pattern over a less specific one. The order in the
+//!   file never counts, so reordering it moves no namespace to other rules.
 //! - A pattern matches only names that a client can send and a room key can hold, and never the Admin UI's namespace.
 
 use std::{cmp::Reverse, collections::HashMap};

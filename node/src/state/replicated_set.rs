@@ -1,11 +1,9 @@
-//! Things that every node has to know for good: told to all at once, asked for by those that were away, kept in a file.
+//! A set that every node has a copy of, and the file that stores it. `anti_entropy` keeps the copies equal.
 //!
-//! Besides being told, each node asks another one every second whether that knows the same; if not, it is told everything. So a
-//! node that was away, or is new, knows it after its first second.
-//!
-//! Invariants: what is known only grows: nodes that told each other hold the same, in whatever order and however often they did;
-//! what a node learns counts at once, and is in its file a second later (at once where it was asked for); a file that cannot be read
-//! is said to be lost, and the other nodes tell.
+//! Invariants:
+//! - Merging only adds, so nodes that have exchanged entries hold the same set, in whatever order they did so.
+//! - A new entry takes effect at once. It is in the file a second later, or at once on the node that created it.
+//! - A file that cannot be read is logged as lost, and the other nodes supply its entries.
 
 use std::{
     fs,

@@ -39,8 +39,9 @@ impl<'a> Handshake<'a> {
         self.gate.identify(self)?.map_or_else(|| self.gate.without_token(), Ok)
     }
 
-    /// A header of the request that opened the connection; its first line, if it has several, except that the lines of `cookie`
-    /// are joined. Only the headers that [`Handler::headers`](crate::handler::Handler::headers) names are available.
+    /// A header of the request that opened the connection. If it has several lines, this is the first, except that
+    /// the lines of `cookie` are joined. Only headers listed by [`Handler::headers`](crate::handler::Handler::headers)
+    /// are available.
     pub fn header(&self, name: &str) -> Option<&'a str> {
         self.headers.lines(name).next()
     }

@@ -51,7 +51,7 @@ impl Identity {
         Identity { info: Some(info), ..self }
     }
 
-    /// With something that is kept for the program, and shown to nobody ([`Socket::data`](crate::handler::Socket::data)).
+    /// Attaches private data for the handler; see [`Socket::data`](crate::handler::Socket::data).
     #[must_use]
     pub fn with_data(self, data: Box<RawValue>) -> Identity {
         Identity { data: Some(data), ..self }
