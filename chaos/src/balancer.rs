@@ -16,12 +16,12 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio::time::{interval, sleep, timeout};
 use tokio_util::task::TaskTracker;
 
-use crate::stage::Door;
+use crate::round_state::Door;
 
 /// The interval and the timeout of readiness probes.
-const LOOK: Duration = Duration::from_millis(500);
+const PROBE_INTERVAL: Duration = Duration::from_millis(500);
 /// How long the nodes may take to become ready.
-const READY_PATIENCE: Duration = Duration::from_secs(30);
+const READY_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// A node behind the balancer.
 pub(crate) struct Backend {
@@ -46,7 +46,7 @@ pub(crate) struct Balancer {
     /// The backend that receives every new connection while it is ready.
     preferred: Rc<Cell<Option<usize>>>,
     /// The number of connections dropped because no node was ready.
-    turned_away: Rc<Cell<u64>>,
+    rejected: Rc<Cell<u64>>,
 }
 
 impl Balancer {
@@ -55,15 +55,15 @@ impl Balancer {
         let listener = TcpListener::bind("127.0.0.1:0").await?;
         let address = listener.local_addr()?;
         let balancer =
-            Balancer { address, backends: Rc::new(backends), preferred: Rc::default(), turned_away: Rc::default() };
+            Balancer { address, backends: Rc::new(backends), preferred: Rc::default(), rejected: Rc::default() };
         let tasks = TaskTracker::new();
         for index in 0..balancer.backends.len() {
-            tasks.spawn_local(look(balancer.backends.clone(), index));
+            tasks.spawn_local(probe(balancer.backends.clone(), index));
         }
         let (passing, own) = (tasks.clone(), balancer.clone());
         tasks.spawn_local(async move {
             while let Ok((client, _)) = listener.accept().await {
-                passing.spawn_local(own.clone().pass(client));
+                passing.spawn_local(own.clone().forward(client));
             }
         });
         Ok(balancer)
@@ -75,7 +75,7 @@ impl Balancer {
     }
 
     /// The endpoint to which clients connect.
-    pub(crate) fn door(&self) -> Door {
+    pub(crate) fn endpoint(&self) -> Door {
         Door { name: "balancer".to_owned(), address: self.address, trust: None }
     }
 
@@ -83,18 +83,18 @@ impl Balancer {
     pub(crate) async fn all_ready(&self) -> Result<()> {
         let ready = async {
             while !self.backends.iter().all(|backend| backend.ready.get()) {
-                sleep(LOOK / 10).await;
+                sleep(PROBE_INTERVAL / 10).await;
             }
         };
-        timeout(READY_PATIENCE, ready).await.context("not all nodes behind the balancer became ready")
+        timeout(READY_TIMEOUT, ready).await.context("not all nodes behind the balancer became ready")
     }
 
     /// The number of connections dropped because no node was ready.
-    pub(crate) fn turned_away(&self) -> u64 {
-        self.turned_away.get()
+    pub(crate) fn rejected(&self) -> u64 {
+        self.rejected.get()
     }
 
-    async fn pass(self, mut client: TcpStream) {
+    async fn forward(self, mut client: TcpStream) {
         while let Some(backend) = self.choose() {
             let Ok(mut node) = TcpStream::connect(backend.client).await else {
                 backend.ready.set(false);
@@ -108,7 +108,7 @@ impl Balancer {
             backend.open.set(backend.open.get() - 1);
             return;
         }
-        self.turned_away.set(self.turned_away.get() + 1);
+        self.rejected.set(self.rejected.get() + 1);
     }
 
     fn choose(&self) -> Option<&Backend> {
@@ -118,12 +118,14 @@ impl Balancer {
     }
 }
 
-async fn look(backends: Rc<Vec<Backend>>, index: usize) {
+async fn probe(backends: Rc<Vec<Backend>>, index: usize) {
     let backend = &backends[index];
-    let mut turn = interval(LOOK);
+    let mut turn = interval(PROBE_INTERVAL);
     loop {
         turn.tick().await;
-        backend.ready.set(timeout(LOOK, is_ready(backend.admin)).await.is_ok_and(|ready| ready.unwrap_or(false)));
+        backend
+            .ready
+            .set(timeout(PROBE_INTERVAL, is_ready(backend.admin)).await.is_ok_and(|ready| ready.unwrap_or(false)));
     }
 }
 
@@ -135,7 +137,7 @@ async fn is_ready(admin: SocketAddr) -> std::io::Result<bool> {
 pub(crate) async fn get(admin: SocketAddr, path: &str) -> std::io::Result<String> {
     let mut tcp = TcpStream::connect(admin).await?;
     tcp.write_all(format!("GET {path} HTTP/1.0\r\nHost: {admin}\r\n\r\n").as_bytes()).await?;
-    let mut answer = String::new();
-    tcp.read_to_string(&mut answer).await?;
-    Ok(answer)
+    let mut response = String::new();
+    tcp.read_to_string(&mut response).await?;
+    Ok(response)
 }

@@ -17,7 +17,7 @@ use std::fmt;
 use index::Index;
 use session::Member;
 
-use crate::record::{Entry, What};
+use crate::record::{Entry, Event};
 
 /// A kind of guarantee violation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -96,14 +96,14 @@ impl fmt::Display for Finding {
 
 /// The outcomes that are expected in a round, given the injected fault.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Promise {
+pub(crate) struct Expectations {
     /// The id prefix of this round's messages. Other messages in a history belong to earlier rounds.
     pub(crate) prefix: String,
     /// Rooms written on both sides of a partition. The minority side's messages must have a separate epoch, and at the
     /// end every room must have its original epoch.
     pub(crate) split: BTreeSet<String>,
     /// Sessions on the minority side of a partition. Only these may miss messages and be notified of a gap.
-    pub(crate) apart: BTreeSet<String>,
+    pub(crate) minority: BTreeSet<String>,
     /// The `(room, mid)` pairs acked in earlier rounds, which must still be in the history.
     pub(crate) earlier: HashSet<(String, String)>,
 }
@@ -124,7 +124,7 @@ pub(crate) struct Counts {
     /// Rejoins that returned `recovered: false`.
     pub(crate) not_recovered: usize,
     /// `room:gap` notices.
-    pub(crate) gaps_told: usize,
+    pub(crate) gap_notices: usize,
     /// Rooms that ended in a different epoch.
     pub(crate) epochs_changed: usize,
 }
@@ -137,7 +137,7 @@ impl std::ops::AddAssign for Counts {
         self.deliveries += other.deliveries;
         self.recovered += other.recovered;
         self.not_recovered += other.not_recovered;
-        self.gaps_told += other.gaps_told;
+        self.gap_notices += other.gap_notices;
         self.epochs_changed += other.epochs_changed;
     }
 }
@@ -154,7 +154,7 @@ impl fmt::Display for Counts {
             self.deliveries,
             self.recovered,
             self.not_recovered,
-            self.gaps_told,
+            self.gap_notices,
             self.epochs_changed
         )
     }
@@ -168,7 +168,7 @@ pub(crate) struct Verdict {
 }
 
 impl Verdict {
-    fn find(&mut self, anomaly: Anomaly, room: &str, text: impl Into<String>) {
+    fn report(&mut self, anomaly: Anomaly, room: &str, text: impl Into<String>) {
         self.findings.push(Finding { anomaly, room: room.to_owned(), text: text.into() });
     }
 
@@ -179,123 +179,127 @@ impl Verdict {
 }
 
 /// Checks a round. The entries must be sorted by time and span from the first join to the final history of each room.
-pub(crate) fn check(entries: &[Entry], promise: &Promise) -> Verdict {
+pub(crate) fn check(entries: &[Entry], expected: &Expectations) -> Verdict {
     let mut verdict = Verdict::default();
-    let index = Index::build(entries, promise, &mut verdict);
+    let index = Index::build(entries, expected, &mut verdict);
     check_messages(&index, &mut verdict);
-    check_rooms(entries, &index, promise, &mut verdict);
+    check_rooms(entries, &index, expected, &mut verdict);
     check_sessions(entries, &index, &mut verdict);
-    check_notices(entries, promise, &mut verdict);
+    check_notices(entries, expected, &mut verdict);
     verdict
 }
 
 /// Checks each message: an acked one is stored, a refused one is not, each is eventually accepted, and a retry is acked
 /// with the original position.
 fn check_messages(index: &Index<'_>, verdict: &mut Verdict) {
-    for (mid, fate) in &index.fates {
-        let history = index.histories.get(fate.room);
-        let kept = history.is_some_and(|history| history.contains(mid));
-        let places: BTreeSet<_> = fate.acks.iter().collect();
-        if places.len() > 1 {
-            verdict.find(Anomaly::Resolution, fate.room, format!("{mid} was acked at several positions: {places:?}"));
+    for (mid, outcome) in &index.outcomes {
+        let history = index.histories.get(outcome.room);
+        let stored = history.is_some_and(|history| history.contains(mid));
+        let positions: BTreeSet<_> = outcome.acks.iter().collect();
+        if positions.len() > 1 {
+            verdict.report(
+                Anomaly::Resolution,
+                outcome.room,
+                format!("{mid} was acked at several positions: {positions:?}"),
+            );
         }
-        match fate.acks.first() {
-            Some(at) if !kept => {
-                verdict.find(Anomaly::Lost, fate.room, format!("{mid} was acked at {at:?} and is in no history"));
+        match outcome.acks.first() {
+            Some(at) if !stored => {
+                verdict.report(Anomaly::Lost, outcome.room, format!("{mid} was acked at {at:?} and is in no history"));
                 if history.is_some_and(|history| history.at.epoch == at.epoch) {
-                    verdict.find(
+                    verdict.report(
                         Anomaly::Epoch,
-                        fate.room,
+                        outcome.room,
                         format!("{mid} is gone and the epoch is still {}", at.epoch),
                     );
                 }
             }
             Some(_) => {}
-            None if fate.is_open => verdict.find(Anomaly::Stuck, fate.room, format!("{mid} never got a reply")),
-            None if kept => {
-                verdict.find(Anomaly::Phantom, fate.room, format!("{mid} was refused but is in the history"))
+            None if outcome.is_open => verdict.report(Anomaly::Stuck, outcome.room, format!("{mid} never got a reply")),
+            None if stored => {
+                verdict.report(Anomaly::Phantom, outcome.room, format!("{mid} was refused but is in the history"))
             }
-            None => verdict.find(Anomaly::Stuck, fate.room, format!("{mid} was never accepted")),
+            None => verdict.report(Anomaly::Stuck, outcome.room, format!("{mid} was never accepted")),
         }
     }
 }
 
 /// Checks each room: its history is complete and ordered, its epoch is as expected, and it accepts publishes at the
 /// end.
-fn check_rooms(entries: &[Entry], index: &Index<'_>, promise: &Promise, verdict: &mut Verdict) {
+fn check_rooms(entries: &[Entry], index: &Index<'_>, expected: &Expectations, verdict: &mut Verdict) {
     let mut first: BTreeMap<&str, &str> = BTreeMap::new();
     let mut alive: HashSet<&str> = HashSet::new();
     let mut epochs: BTreeMap<&str, BTreeSet<&str>> = BTreeMap::new();
     for entry in entries {
-        if let What::Joined { room, at, .. } = &entry.what {
+        if let Event::Joined { room, at, .. } = &entry.what {
             first.entry(room).or_insert(&at.epoch);
         }
-        if let What::Joined { room, at, .. } | What::Acked { room, at, .. } | What::Gap { room, at } = &entry.what {
+        if let Event::Joined { room, at, .. } | Event::Acked { room, at, .. } | Event::Gap { room, at } = &entry.what {
             epochs.entry(room).or_default().insert(&at.epoch);
         }
-        if let What::Acked { room, .. } = &entry.what {
+        if let Event::Acked { room, .. } = &entry.what {
             alive.insert(room);
         }
-        if matches!(&entry.what, What::Mark { what } if what == "healed") {
+        if matches!(&entry.what, Event::Mark { what } if what == "healed") {
             alive.clear();
         }
     }
     for (room, before) in first {
         let Some(history) = index.histories.get(room) else {
-            verdict.find(Anomaly::Stuck, room, "its history could not be read");
+            verdict.report(Anomaly::Stuck, room, "its history could not be read");
             continue;
         };
         let changed = history.at.epoch != before;
         verdict.counts.epochs_changed += usize::from(changed);
         if changed {
-            verdict.find(Anomaly::Epoch, room, format!("the epoch changed from {before} to {}", history.at.epoch));
+            verdict.report(Anomaly::Epoch, room, format!("the epoch changed from {before} to {}", history.at.epoch));
         }
-        if promise.split.contains(room) && epochs.get(room).is_none_or(|epochs| epochs.len() < 2) {
-            verdict.find(
+        if expected.split.contains(room) && epochs.get(room).is_none_or(|epochs| epochs.len() < 2) {
+            verdict.report(
                 Anomaly::Epoch,
                 room,
                 format!("both sides of the partition wrote to the room, but only epoch {before} was seen"),
             );
         }
         if !alive.contains(room) {
-            verdict.find(Anomaly::Stuck, room, "no publish was acked after the cluster had recovered");
+            verdict.report(Anomaly::Stuck, room, "no publish was acked after the cluster had recovered");
         }
         history.check_order(room, verdict);
     }
-    for (room, mid) in &promise.earlier {
+    for (room, mid) in &expected.earlier {
         if index.histories.get(room.as_str()).is_some_and(|history| !history.contains_earlier(mid)) {
-            verdict.find(Anomaly::Lost, room, format!("{mid} was acked in an earlier round and is gone"));
+            verdict.report(Anomaly::Lost, room, format!("{mid} was acked in an earlier round and is gone"));
         }
     }
 }
 
 /// Checks that only sessions on the minority side of a partition were notified of lost continuity.
-fn check_notices(entries: &[Entry], promise: &Promise, verdict: &mut Verdict) {
+fn check_notices(entries: &[Entry], expected: &Expectations, verdict: &mut Verdict) {
     for Entry { who, what, .. } in entries {
-        let told = match what {
-            What::Gap { room, at } => Some((room.as_str(), format!("{who} was notified of a gap up to {at:?}"))),
-            What::Joined { room, at, since: Some(since), recovered: Some(false), .. } => {
+        let notice = match what {
+            Event::Gap { room, at } => Some((room.as_str(), format!("{who} was notified of a gap up to {at:?}"))),
+            Event::Joined { room, at, since: Some(since), recovered: Some(false), .. } => {
                 Some((room.as_str(), format!("{who} could not recover the messages between {since:?} and {at:?}")))
             }
-            What::Returned { recovered: false } => Some(("every room", format!("{who} did not recover its session"))),
-            What::Joined { .. }
-            | What::Publish { .. }
-            | What::Acked { .. }
-            | What::Refused { .. }
-            | What::Unknown { .. }
-            | What::Connected { .. }
-            | What::Disconnected { .. }
-            | What::Left
-            | What::Retrying
-            | What::Returned { .. }
-            | What::Received { .. }
-            | What::History { .. }
-            | What::Mark { .. } => None,
+            Event::Returned { recovered: false } => Some(("every room", format!("{who} did not recover its session"))),
+            Event::Joined { .. }
+            | Event::Publish { .. }
+            | Event::Acked { .. }
+            | Event::Refused { .. }
+            | Event::Unknown { .. }
+            | Event::Connected { .. }
+            | Event::Disconnected { .. }
+            | Event::Left
+            | Event::Retrying
+            | Event::Returned { .. }
+            | Event::Received { .. }
+            | Event::History { .. }
+            | Event::Mark { .. } => None,
         };
-        if let Some((room, text)) = told
-            && !promise.apart.contains(who)
+        if let Some((room, text)) = notice
+            && !expected.minority.contains(who)
         {
-            verdict.find(Anomaly::Unproved, room, text);
+            verdict.report(Anomaly::Unproved, room, text);
         }
     }
 }
@@ -306,33 +310,36 @@ fn check_sessions<'a>(entries: &'a [Entry], index: &Index<'a>, verdict: &mut Ver
     for entry in entries {
         let who = entry.who.as_str();
         match &entry.what {
-            What::Joined { room, at, since, recovered, items } => {
+            Event::Joined { room, at, since, recovered, items } => {
                 let member = members.entry((who, room)).or_default();
                 member.joined(index, who, room, (at, since.as_ref(), *recovered, items), verdict);
             }
-            What::Received { room, mid } => {
+            Event::Received { room, mid } => {
                 let member = members.entry((who, room)).or_default();
                 member.received(index, who, room, mid, verdict);
             }
-            What::Gap { room, at } => members.entry((who, room)).or_default().told(at, verdict),
-            What::Disconnected { .. } => {
-                members.iter_mut().filter(|((whose, _), _)| *whose == who).for_each(|(_, member)| member.leave());
+            Event::Gap { room, at } => members.entry((who, room)).or_default().gap(at, verdict),
+            Event::Disconnected { .. } => {
+                members
+                    .iter_mut()
+                    .filter(|((whose, _), _)| *whose == who)
+                    .for_each(|(_, member)| member.disconnected());
             }
-            What::Left => {
-                members.iter_mut().filter(|((whose, _), _)| *whose == who).for_each(|(_, member)| member.go());
+            Event::Left => {
+                members.iter_mut().filter(|((whose, _), _)| *whose == who).for_each(|(_, member)| member.left());
             }
-            What::Returned { recovered: true } => {
-                members.iter_mut().filter(|((whose, _), _)| *whose == who).for_each(|(_, member)| member.go_on());
+            Event::Returned { recovered: true } => {
+                members.iter_mut().filter(|((whose, _), _)| *whose == who).for_each(|(_, member)| member.recovered());
             }
-            What::Publish { .. }
-            | What::Acked { .. }
-            | What::Refused { .. }
-            | What::Unknown { .. }
-            | What::Connected { .. }
-            | What::Retrying
-            | What::Returned { recovered: false }
-            | What::History { .. }
-            | What::Mark { .. } => {}
+            Event::Publish { .. }
+            | Event::Acked { .. }
+            | Event::Refused { .. }
+            | Event::Unknown { .. }
+            | Event::Connected { .. }
+            | Event::Retrying
+            | Event::Returned { recovered: false }
+            | Event::History { .. }
+            | Event::Mark { .. } => {}
         }
     }
     let mut members: Vec<_> = members.into_iter().collect();

@@ -19,13 +19,13 @@ use tokio::time::{Instant, sleep, timeout};
 use crate::balancer::{self, Backend};
 use crate::network::Network;
 use crate::ports::free_ports;
-use crate::stage::Door;
+use crate::round_state::Door;
 use crate::status::{Report, Status};
 
 /// How long a node may take to exit after SIGTERM.
-const STOP_PATIENCE: Duration = Duration::from_secs(30);
+const STOP_TIMEOUT: Duration = Duration::from_secs(30);
 /// How often the nodes' status is polled.
-const LOOK: Duration = Duration::from_millis(200);
+const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
 /// The configuration of every node: anonymous access to everything, no rate limits, and history for a whole run.
 const CONFIG: &str = r#"
@@ -71,7 +71,7 @@ struct Node {
 
 /// The indices of a room's owner, replica and witness.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Triple {
+pub(crate) struct ReplicaSet {
     pub(crate) owner: Option<usize>,
     pub(crate) replica: Option<usize>,
     pub(crate) witness: Option<usize>,
@@ -137,7 +137,7 @@ impl Cluster {
         let mut command = match &self.network {
             Some(_) => {
                 let mut inside = Command::new("ip");
-                inside.args(["netns", "exec", &Network::space(index)]).arg(&self.binary);
+                inside.args(["netns", "exec", &Network::namespace(index)]).arg(&self.binary);
                 inside
             }
             None => Command::new(&self.binary),
@@ -172,13 +172,13 @@ impl Cluster {
     }
 
     /// The client endpoints of the running nodes.
-    pub(crate) fn doors(&self) -> Vec<Door> {
-        let door = |index: usize| Door {
+    pub(crate) fn endpoints(&self) -> Vec<Door> {
+        let endpoint = |index: usize| Door {
             name: self.nodes[index].name.clone(),
             address: self.nodes[index].client,
             trust: None,
         };
-        self.running().into_iter().map(door).collect()
+        self.running().into_iter().map(endpoint).collect()
     }
 
     /// The virtual network, if the nodes run in one.
@@ -228,15 +228,15 @@ impl Cluster {
     pub(crate) async fn stop(&mut self, index: usize) -> Result<ExitStatus> {
         self.signal(index, Signal::TERM)?;
         let mut child = self.nodes[index].child.take().with_context(|| format!("gw-{index} does not run"))?;
-        let ended = timeout(STOP_PATIENCE, child.wait()).await;
+        let ended = timeout(STOP_TIMEOUT, child.wait()).await;
         Ok(ended.with_context(|| format!("gw-{index} did not exit after SIGTERM"))??)
     }
 
     /// Sends SIGTERM and waits at most `limit` for the exit. Returns `None` if the node had to be killed.
-    pub(crate) async fn stop_within(&mut self, index: usize, patience: Duration) -> Result<Option<ExitStatus>> {
+    pub(crate) async fn stop_within(&mut self, index: usize, limit: Duration) -> Result<Option<ExitStatus>> {
         self.signal(index, Signal::TERM)?;
         let mut child = self.nodes[index].child.take().with_context(|| format!("gw-{index} does not run"))?;
-        match timeout(patience, child.wait()).await {
+        match timeout(limit, child.wait()).await {
             Ok(status) => Ok(Some(status?)),
             Err(_) => {
                 child.kill().await?;
@@ -252,18 +252,18 @@ impl Cluster {
 
     /// The node's report on the cluster; `None` if the node does not reply.
     pub(crate) async fn report(&self, index: usize) -> Option<Report> {
-        let text = self.ask(index, &["status"]).await?;
+        let text = self.run_cli(index, &["status"]).await?;
         Some(serde_json::from_str::<Status>(&text).ok()?.cluster)
     }
 
     /// A room's replica set, according to the first running node.
-    pub(crate) async fn explain(&self, room: &str) -> Result<Triple> {
-        let asked = *self.running().first().context("no node runs")?;
-        let text = self.ask(asked, &["explain", room]).await.context("`starling explain` printed nothing")?;
+    pub(crate) async fn explain(&self, room: &str) -> Result<ReplicaSet> {
+        let queried = *self.running().first().context("no node runs")?;
+        let text = self.run_cli(queried, &["explain", room]).await.context("`starling explain` printed nothing")?;
         let placement: Placement =
             serde_json::from_str(&text).context("cannot parse the output of `starling explain`")?;
         let index = |name: Option<String>| self.nodes.iter().position(|node| Some(&node.name) == name.as_ref());
-        Ok(Triple {
+        Ok(ReplicaSet {
             owner: index(placement.owner),
             replica: index(placement.replica),
             witness: index(placement.witness),
@@ -281,7 +281,7 @@ impl Cluster {
         Ok(sum)
     }
 
-    async fn ask(&self, index: usize, arguments: &[&str]) -> Option<String> {
+    async fn run_cli(&self, index: usize, arguments: &[&str]) -> Option<String> {
         let mut command = self.command(index);
         command.args(arguments).args(["--json", "--admin", &format!("http://{}", self.nodes[index].admin)]);
         let output = command.stderr(Stdio::null()).output().await.ok()?;
@@ -290,7 +290,7 @@ impl Cluster {
 
     /// Counts in the logs how often a live node found that its peers had declared it down. The count helps to explain
     /// failures on an overloaded machine, but does not affect the verdict.
-    pub(crate) fn given_up(&self) -> usize {
+    pub(crate) fn false_suspicions(&self) -> usize {
         let log =
             |node: &Node| std::fs::read_to_string(self.dir.join(format!("{}.log", node.name))).unwrap_or_default();
         self.nodes.iter().map(|node| log(node).matches("re-introduced itself").count()).sum()
@@ -298,24 +298,24 @@ impl Cluster {
 
     /// Waits until every running node reports all nodes alive and linked and, with replication, the cluster safe.
     /// Returns the time taken.
-    pub(crate) async fn healed(&mut self, patience: Duration) -> Result<Duration> {
+    pub(crate) async fn wait_healthy(&mut self, limit: Duration) -> Result<Duration> {
         let begin = Instant::now();
         loop {
-            let mut ill = None;
+            let mut problem = None;
             for index in self.running() {
                 self.check_alive(index)?;
                 let why = match self.report(index).await {
-                    Some(report) => report.ill(self.running().len()),
+                    Some(report) => report.problem(self.running().len()),
                     None => Some("no reply".to_owned()),
                 };
-                ill = ill.or_else(|| why.map(|why| format!("{} reports: {why}", self.name(index))));
+                problem = problem.or_else(|| why.map(|why| format!("{} reports: {why}", self.name(index))));
             }
-            match ill {
+            match problem {
                 None => return Ok(begin.elapsed()),
-                Some(why) if begin.elapsed() > patience => {
-                    bail!("not healthy after {} s: {why}", patience.as_secs());
+                Some(why) if begin.elapsed() > limit => {
+                    bail!("not healthy after {} s: {why}", limit.as_secs());
                 }
-                Some(_) => sleep(LOOK).await,
+                Some(_) => sleep(POLL_INTERVAL).await,
             }
         }
     }

@@ -11,9 +11,9 @@ use clap::Args;
 use tokio::time::sleep;
 
 use crate::clock;
-use crate::cluster::Triple;
+use crate::cluster::ReplicaSet;
+use crate::harness::{Harness, Options};
 use crate::round::Fault;
-use crate::test::{Options, Test};
 
 /// Options of `chaos kill`.
 #[derive(Clone, Debug, Args)]
@@ -26,48 +26,52 @@ pub(crate) struct KillArgs {
 }
 
 /// The roles of the killed node, in round order.
-const PARTS: [&str; 3] = ["owner", "replica", "witness"];
+const ROLES: [&str; 3] = ["owner", "replica", "witness"];
 
 /// Runs the rounds. Returns true if every round was clean.
 pub(crate) async fn run(args: KillArgs) -> Result<bool> {
-    let (mut test, formed) = Test::start(args.options, 3, 3, None).await?;
+    let (mut harness, formed) = Harness::start(args.options, 3, 3, None).await?;
     println!("three nodes formed a cluster in {:.1} s", formed.as_secs_f64());
     for turn in 0..args.rounds {
-        let round = test.begin(|_, _| true).await?;
-        let triples = test.triples().await?;
-        let part = PARTS[turn as usize % PARTS.len()];
-        let (victim, what) = choose(&mut test, &triples, part)?;
-        sleep(Duration::from_millis(test.dice.between(200, 2000))).await;
+        let round = harness.begin(|_, _| true).await?;
+        let replica_sets = harness.replica_sets().await?;
+        let role = ROLES[turn as usize % ROLES.len()];
+        let (victim, what) = choose(&mut harness, &replica_sets, role)?;
+        sleep(Duration::from_millis(harness.rng.between(200, 2000))).await;
         // The guarantees cover the loss of one node from a healthy cluster.
-        test.whole().await?;
+        harness.wait_healthy().await?;
         let at = clock::now_ns();
-        round.stage.mark(&format!("kill -9 {what}"));
-        test.cluster.kill(victim).await?;
-        let dead = test.dice.between(2000, 4000);
+        round.state.mark(&format!("kill -9 {what}"));
+        harness.cluster.kill(victim).await?;
+        let dead = harness.rng.between(2000, 4000);
         sleep(Duration::from_millis(dead)).await;
-        test.cluster.start(victim)?;
+        harness.cluster.start(victim)?;
         let what = format!("killed {what}, down for {dead} ms");
-        let fault = Fault { what, at, affected: touched(&triples, victim), ..Fault::default() };
-        test.end(round, fault).await?;
+        let fault = Fault { what, at, affected: affected_rooms(&replica_sets, victim), ..Fault::default() };
+        harness.end(round, fault).await?;
     }
-    test.finish().await
+    harness.finish().await
 }
 
 /// Returns the node that has this role for a random room, and a description of it.
-pub(crate) fn choose(test: &mut Test, triples: &BTreeMap<String, Triple>, part: &str) -> Result<(usize, String)> {
-    let room = test.dice.pick(&test.rooms).cloned().context("there are no rooms")?;
-    let Triple { owner, replica, witness } = triples[&room];
-    let victim = match part {
+pub(crate) fn choose(
+    harness: &mut Harness,
+    replica_sets: &BTreeMap<String, ReplicaSet>,
+    role: &str,
+) -> Result<(usize, String)> {
+    let room = harness.rng.pick(&harness.rooms).cloned().context("there are no rooms")?;
+    let ReplicaSet { owner, replica, witness } = replica_sets[&room];
+    let victim = match role {
         "owner" => owner,
         "replica" => replica,
         _ => witness,
     };
-    let victim = victim.with_context(|| format!("{room} has no {part}"))?;
-    Ok((victim, format!("{} ({part} of {room})", test.cluster.name(victim))))
+    let victim = victim.with_context(|| format!("{room} has no {role}"))?;
+    Ok((victim, format!("{} ({role} of {room})", harness.cluster.name(victim))))
 }
 
 /// The rooms for which a node is the owner or the replica.
-pub(crate) fn touched(triples: &BTreeMap<String, Triple>, node: usize) -> BTreeSet<String> {
-    let has = |triple: &Triple| [triple.owner, triple.replica].contains(&Some(node));
-    triples.iter().filter(|(_, triple)| has(triple)).map(|(room, _)| room.clone()).collect()
+pub(crate) fn affected_rooms(replica_sets: &BTreeMap<String, ReplicaSet>, node: usize) -> BTreeSet<String> {
+    let has = |replica_set: &ReplicaSet| [replica_set.owner, replica_set.replica].contains(&Some(node));
+    replica_sets.iter().filter(|(_, replica_set)| has(replica_set)).map(|(room, _)| room.clone()).collect()
 }

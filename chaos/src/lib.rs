@@ -11,46 +11,46 @@
 //! Invariants: the exit code is 0 if every guarantee held, 1 if one was violated or the run failed, and 77 if this
 //! machine cannot inject the fault; server logs never affect the verdict.
 
-mod auditor;
 mod balancer;
 mod check;
 mod clock;
 mod cluster;
-mod cut;
-mod dice;
-mod fleet;
+mod connection;
+mod final_history;
+mod harness;
 mod kill;
+mod load;
 mod network;
 mod official;
 mod operations;
 mod packet;
+mod partition;
 mod pause;
 mod ports;
 mod publisher;
+mod reconnects;
 mod record;
-mod returns;
+mod rng;
 mod roll;
 mod round;
+mod round_state;
 mod scale;
 mod sessions;
-mod stage;
 mod status;
 mod stop;
 mod subscriber;
-mod test;
-mod trust;
-mod wire;
+mod tls;
 
 use std::process::ExitCode;
 
 use clap::Parser;
-use test::Skipped;
+use harness::Skipped;
 
 pub use clock::now_ns;
-pub use fleet::Load;
+pub use load::Load;
 pub use round::{Evidence, Fault, Returns, Round, Rounds};
-pub use stage::{Door, Manner};
-pub use trust::Trust;
+pub use round_state::{Door, Manner};
+pub use tls::Trust;
 
 /// The exit code that test runners interpret as "skipped".
 const EXIT_SKIPPED: u8 = 77;
@@ -66,9 +66,9 @@ enum Command {
     /// Suspend a node for some seconds, then resume it.
     Stop(stop::StopArgs),
     /// Partition one node from the other two, then restore the network. Needs root.
-    Cut(cut::CutArgs),
+    Cut(partition::PartitionArgs),
     /// Drop packets between nodes. Needs root.
-    Loss(cut::LossArgs),
+    Loss(partition::LossArgs),
     /// Scale from three nodes to five and then to two, under load.
     Scale(scale::ScaleArgs),
     /// Restart every node in turn behind a load balancer, under load.
@@ -100,7 +100,7 @@ pub fn main() -> ExitCode {
 /// Re-executes the program in new Linux namespaces if the scenario needs a virtual network.
 fn prepare(command: Command) -> anyhow::Result<Command> {
     if matches!(command, Command::Cut(_) | Command::Loss(_)) {
-        if let Some(why) = network::lacking() {
+        if let Some(why) = network::unsupported_reason() {
             return Err(Skipped(why).into());
         }
         network::enter()?;
@@ -115,8 +115,8 @@ fn run(command: Command) -> anyhow::Result<bool> {
             Command::Form(args) => scale::form(args).await,
             Command::Kill(args) => kill::run(args).await,
             Command::Stop(args) => stop::run(args).await,
-            Command::Cut(args) => cut::run(args).await,
-            Command::Loss(args) => cut::loss(args).await,
+            Command::Cut(args) => partition::run(args).await,
+            Command::Loss(args) => partition::loss(args).await,
             Command::Scale(args) => scale::run(args).await,
             Command::Roll(args) => roll::run(args).await,
             Command::Sessions(args) => sessions::run(args).await,

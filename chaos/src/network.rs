@@ -18,7 +18,7 @@ pub(crate) struct Network {
 }
 
 /// The reason why this machine cannot inject network faults; `None` if it can.
-pub(crate) fn lacking() -> Option<String> {
+pub(crate) fn unsupported_reason() -> Option<String> {
     if !rustix::process::geteuid().is_root() {
         return Some("network faults need root".to_owned());
     }
@@ -51,20 +51,20 @@ impl Network {
         run("ip", &["addr", "add", "10.77.0.254/24", "dev", "hub"])?;
         run("ip", &["link", "set", "hub", "up"])?;
         for index in 0..size {
-            let (space, port) = (Network::space(index), format!("v{index}"));
-            run("ip", &["netns", "add", &space])?;
-            run("ip", &["link", "add", &port, "type", "veth", "peer", "name", "eth0", "netns", &space])?;
+            let (namespace, port) = (Network::namespace(index), format!("v{index}"));
+            run("ip", &["netns", "add", &namespace])?;
+            run("ip", &["link", "add", &port, "type", "veth", "peer", "name", "eth0", "netns", &namespace])?;
             run("ip", &["link", "set", &port, "master", "hub", "up"])?;
             let address = format!("{}/24", Network::address(index));
-            run("ip", &["-n", &space, "addr", "add", &address, "dev", "eth0"])?;
-            run("ip", &["-n", &space, "link", "set", "eth0", "up"])?;
-            run("ip", &["-n", &space, "link", "set", "lo", "up"])?;
+            run("ip", &["-n", &namespace, "addr", "add", &address, "dev", "eth0"])?;
+            run("ip", &["-n", &namespace, "link", "set", "eth0", "up"])?;
+            run("ip", &["-n", &namespace, "link", "set", "lo", "up"])?;
         }
         Ok(Network { size })
     }
 
     /// The name of a node's network namespace.
-    pub(crate) fn space(index: usize) -> String {
+    pub(crate) fn namespace(index: usize) -> String {
         format!("n{index}")
     }
 
@@ -74,13 +74,13 @@ impl Network {
     }
 
     /// Drops all packets between this node and the others, in both directions.
-    pub(crate) fn cut(&self, index: usize) -> Result<()> {
+    pub(crate) fn isolate(&self, index: usize) -> Result<()> {
         let others = self.others(index);
         rules(index, &format!("ip saddr {{ {others} }} drop"), &format!("ip daddr {{ {others} }} drop"))
     }
 
     /// Drops `percent` % of the packets that each node receives from other nodes.
-    pub(crate) fn lose(&self, percent: u32) -> Result<()> {
+    pub(crate) fn drop_packets(&self, percent: u32) -> Result<()> {
         (0..self.size).try_for_each(|index| {
             let lossy = format!("ip saddr {{ {} }} numgen random mod 100 < {percent} drop", self.others(index));
             rules(index, &lossy, "accept")
@@ -88,9 +88,9 @@ impl Network {
     }
 
     /// Removes all faults.
-    pub(crate) fn heal(&self) -> Result<()> {
+    pub(crate) fn restore(&self) -> Result<()> {
         (0..self.size)
-            .try_for_each(|index| run("ip", &["netns", "exec", &Network::space(index), "nft", "flush", "ruleset"]))
+            .try_for_each(|index| run("ip", &["netns", "exec", &Network::namespace(index), "nft", "flush", "ruleset"]))
     }
 
     fn others(&self, index: usize) -> String {
@@ -107,7 +107,7 @@ fn rules(index: usize, input: &str, output: &str) -> Result<()> {
     );
     let file = tempfile::NamedTempFile::new()?;
     std::fs::write(file.path(), text)?;
-    run("ip", &["netns", "exec", &Network::space(index), "nft", "-f", &file.path().to_string_lossy()])
+    run("ip", &["netns", "exec", &Network::namespace(index), "nft", "-f", &file.path().to_string_lossy()])
 }
 
 fn run(program: &str, arguments: &[&str]) -> Result<()> {

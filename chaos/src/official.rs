@@ -15,20 +15,20 @@ use tokio::io::{AsyncBufReadExt as _, BufReader};
 use tokio::process::{Child, Command};
 
 use crate::record::Entry;
-use crate::stage::{Door, Manner, Stage};
+use crate::round_state::{Door, Manner, RoundState};
 
 /// A running client process. Dropping it kills the process.
-pub(crate) struct Official {
+pub(crate) struct OfficialClient {
     child: Child,
     /// The number of its pending operations.
-    open: Rc<Cell<usize>>,
+    pending: Rc<Cell<usize>>,
     failed: Rc<Cell<bool>>,
 }
 
 /// One line of a client process's output.
 #[derive(Deserialize)]
 #[serde(untagged)]
-enum Line {
+enum OutputLine {
     /// The current number of pending operations.
     Open { open: usize },
     /// An observation.
@@ -66,53 +66,58 @@ fn python(name: &str) -> Result<Command> {
 }
 
 /// Starts a client that joins these rooms.
-pub(crate) fn start(stage: &Rc<Stage>, language: Language, number: usize, rooms: &[String]) -> Result<Official> {
+pub(crate) fn start(
+    state: &Rc<RoundState>,
+    language: Language,
+    number: usize,
+    rooms: &[String],
+) -> Result<OfficialClient> {
     let (name, command) = match language {
         Language::JavaScript => (format!("js{number}"), javascript("chaos_client.mjs")?),
         Language::Python => (format!("py{number}"), python("chaos_client.py")?),
     };
     let setup = serde_json::json!({
-        "name": name, "nodes": stage.doors_from(number), "rooms": rooms, "prefix": stage.prefix,
-        "official": stage.manner == Manner::Official
+        "name": name, "nodes": state.endpoints_from(number), "rooms": rooms, "prefix": state.prefix,
+        "official": state.manner == Manner::Official
     });
-    run(stage, command, &setup, rooms.len())
+    run(state, command, &setup, rooms.len())
 }
 
 /// Starts a process with `clients` clients that connect to one endpoint, join two of these rooms each, and use
 /// connection state recovery.
-pub(crate) fn start_returning(
-    stage: &Rc<Stage>,
+pub(crate) fn start_recovering(
+    state: &Rc<RoundState>,
     number: usize,
     clients: usize,
-    door: &Door,
+    endpoint: &Door,
     rooms: &[String],
-) -> Result<Official> {
+) -> Result<OfficialClient> {
     let name = format!("back{number}");
-    let setup = serde_json::json!({ "name": name, "url": door.url(), "clients": clients, "rooms": rooms });
-    run(stage, javascript("chaos_returning.mjs")?, &setup, clients)
+    let setup = serde_json::json!({ "name": name, "url": endpoint.url(), "clients": clients, "rooms": rooms });
+    run(state, javascript("chaos_returning.mjs")?, &setup, clients)
 }
 
-/// Runs a client script that starts with `open` pending operations.
-fn run(stage: &Rc<Stage>, mut command: Command, setup: &serde_json::Value, open: usize) -> Result<Official> {
+/// Runs a client script that starts with `pending` pending operations.
+fn run(state: &Rc<RoundState>, mut command: Command, setup: &serde_json::Value, open: usize) -> Result<OfficialClient> {
     command.arg(setup.to_string()).stdin(Stdio::piped()).stdout(Stdio::piped()).kill_on_drop(true);
-    if let Some(trust) = stage.door(0, 0).and_then(|door| door.trust) {
+    if let Some(trust) = state.endpoint(0, 0).and_then(|endpoint| endpoint.trust) {
         command.envs(trust.variables());
     }
     let mut child = command.spawn().context("cannot start an official client")?;
     let out = child.stdout.take().context("no output")?;
-    let (counter, failed, recorder) = (stage.counter(), Rc::new(Cell::new(false)), stage.recorder.clone());
+    let (counter, failed, recorder) = (state.counter(), Rc::new(Cell::new(false)), state.recorder.clone());
     counter.set(open);
-    let official = Official { child, open: counter.clone(), failed: failed.clone() };
-    let mut newcomer = Some(stage.newcomer());
-    stage.tasks.spawn_local(async move {
+    let official = OfficialClient { child, pending: counter.clone(), failed: failed.clone() };
+    let mut joining = Some(state.joining_guard());
+    state.tasks.spawn_local(async move {
         let mut lines = BufReader::new(out).lines();
         while let Ok(Some(line)) = lines.next_line().await {
             match serde_json::from_str(&line) {
-                Ok(Line::Open { open }) => {
+                Ok(OutputLine::Open { open }) => {
                     counter.set(open);
-                    newcomer = newcomer.filter(|_| open > 0);
+                    joining = joining.filter(|_| open > 0);
                 }
-                Ok(Line::Entry(entry)) => recorder.push(entry),
+                Ok(OutputLine::Entry(entry)) => recorder.push(entry),
                 Err(_) => failed.set(true),
             }
         }
@@ -121,10 +126,10 @@ fn run(stage: &Rc<Stage>, mut command: Command, setup: &serde_json::Value, open:
     Ok(official)
 }
 
-impl Official {
+impl OfficialClient {
     /// The number of pending operations; 0 once the process has exited.
-    pub(crate) fn open(&self) -> usize {
-        self.open.get()
+    pub(crate) fn pending(&self) -> usize {
+        self.pending.get()
     }
 
     /// Stops the process. Fails if it had already exited or printed an invalid line.

@@ -135,9 +135,9 @@ async fn execute(args: &OperationsArgs, first_binary: &Path, steps: &[Step]) -> 
     cluster.configure(&args.configuration(&workload))?;
     println!("seed {}, logs and data in {}", args.seed, args.dir.display());
 
-    let patience = Duration::from_secs(args.patience);
-    let nodes = Nodes::new(cluster, patience);
-    let trial = Trial::new(workload, nodes.api(), patience, args.read_at_end);
+    let limit = Duration::from_secs(args.patience);
+    let nodes = Nodes::new(cluster, limit);
+    let trial = Trial::new(workload, nodes.api(), limit, args.read_at_end);
     // A signal drops the trial, which kills the nodes. Otherwise a throttled node could stay suspended.
     let (mut interrupt, mut terminate) = (signal(SignalKind::interrupt())?, signal(SignalKind::terminate())?);
     let outcome = tokio::select! {

@@ -6,7 +6,7 @@
 use serde::Deserialize;
 use serde_json::value::RawValue;
 
-use crate::record::{Item, Place};
+use crate::record::{Item, Position};
 
 /// The event that carries messages.
 pub(crate) const EVENT: &str = "m";
@@ -15,20 +15,20 @@ pub(crate) const EVENT: &str = "m";
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) enum Packet {
     /// The reply to request `id`.
-    Ack { id: u64, answer: Result<Answer, Refusal> },
+    Ack { id: u64, reply: Result<Reply, Refusal> },
     /// A live room message.
     Message { room: String, mid: String },
     /// `room:gap`.
-    Gap { room: String, at: Place },
+    Gap { room: String, at: Position },
     /// Any other packet.
     Other,
 }
 
 /// A successful reply.
 #[derive(Debug, Default, PartialEq, Eq)]
-pub(crate) struct Answer {
+pub(crate) struct Reply {
     /// The room's current position, or the position assigned to the published message.
-    pub(crate) at: Option<Place>,
+    pub(crate) at: Option<Position>,
     pub(crate) recovered: Option<bool>,
     pub(crate) items: Vec<Item>,
     pub(crate) complete: bool,
@@ -42,7 +42,7 @@ pub(crate) struct Refusal {
 }
 
 #[derive(Deserialize)]
-struct RawAnswer {
+struct RawReply {
     ok: bool,
     #[serde(default)]
     code: String,
@@ -73,7 +73,7 @@ struct RawGap {
 }
 
 /// Encodes event `name` with one argument and ack id `id`.
-pub(crate) fn question(id: u64, name: &str, argument: &serde_json::Value) -> String {
+pub(crate) fn request(id: u64, name: &str, argument: &serde_json::Value) -> String {
     format!(r#"42{id}["{name}",{argument}]"#)
 }
 
@@ -87,7 +87,7 @@ fn checksum(mid: &str, room: &str) -> u32 {
 }
 
 /// Returns the room and the message id. The id gets the prefix `?` if the checksum is wrong.
-fn judged((mid, room, sum): (String, String, u32)) -> (String, String) {
+fn verified((mid, room, sum): (String, String, u32)) -> (String, String) {
     if checksum(&mid, &room) == sum { (room, mid) } else { (room, format!("?{mid}")) }
 }
 
@@ -100,38 +100,38 @@ impl Packet {
     fn known(text: &str) -> Option<Packet> {
         if let Some(rest) = text.strip_prefix("43") {
             let (id, body) = rest.split_at(rest.find('[')?);
-            let (answer,): (RawAnswer,) = serde_json::from_str(body).ok()?;
-            return Some(Packet::Ack { id: id.parse().ok()?, answer: answer.judged() });
+            let (reply,): (RawReply,) = serde_json::from_str(body).ok()?;
+            return Some(Packet::Ack { id: id.parse().ok()?, reply: reply.into_result() });
         }
         let (name, argument) = text.strip_prefix("42[")?.strip_suffix(']')?.split_once(',')?;
         match name.trim_matches('"') {
             EVENT => {
                 let args: (String, String, u32) = serde_json::from_str(&format!("[{argument}]")).ok()?;
-                let (room, mid) = judged(args);
+                let (room, mid) = verified(args);
                 Some(Packet::Message { room, mid })
             }
             "room:gap" => {
                 let argument: Box<RawValue> = serde_json::from_str(argument).ok()?;
                 let RawGap { room, epoch, offset } = serde_json::from_str(argument.get()).ok()?;
-                Some(Packet::Gap { room, at: Place { epoch, offset } })
+                Some(Packet::Gap { room, at: Position { epoch, offset } })
             }
             _ => None,
         }
     }
 }
 
-impl RawAnswer {
-    fn judged(self) -> Result<Answer, Refusal> {
+impl RawReply {
+    fn into_result(self) -> Result<Reply, Refusal> {
         if !self.ok {
             return Err(Refusal { code: self.code, retry_ms: self.retry_ms });
         }
-        let at = self.epoch.zip(self.offset).map(|(epoch, offset)| Place { epoch, offset });
+        let at = self.epoch.zip(self.offset).map(|(epoch, offset)| Position { epoch, offset });
         let item = |RawItem { epoch, offset, args }: RawItem| {
-            let (_, mid) = judged(args);
-            Item { at: Place { epoch, offset }, mid }
+            let (_, mid) = verified(args);
+            Item { at: Position { epoch, offset }, mid }
         };
         let items = self.history.into_iter().chain(self.items).map(item).collect();
-        Ok(Answer { at, recovered: self.recovered, items, complete: self.complete })
+        Ok(Reply { at, recovered: self.recovered, items, complete: self.complete })
     }
 }
 
@@ -140,33 +140,36 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_servers_say_is_read() {
+    fn server_packets_are_parsed() {
         let sum = checksum("1.a.r.7", "r");
         let message = Packet::Message { room: "r".to_owned(), mid: "1.a.r.7".to_owned() };
         assert_eq!(Packet::read(&format!(r#"42["m","1.a.r.7","r",{sum}]"#)), message);
         let damaged = Packet::Message { room: "r".to_owned(), mid: "?1.a.r.8".to_owned() };
         assert_eq!(Packet::read(&format!(r#"42["m","1.a.r.8","r",{sum}]"#)), damaged);
-        let at = Place { epoch: "e".to_owned(), offset: 9 };
+        let at = Position { epoch: "e".to_owned(), offset: 9 };
         let gap = Packet::Gap { room: "r".to_owned(), at: at.clone() };
         assert_eq!(Packet::read(r#"42["room:gap",{"room":"r","epoch":"e","offset":9}]"#), gap);
-        let answer = Answer { at: Some(at), ..Answer::default() };
+        let reply = Reply { at: Some(at), ..Reply::default() };
         assert_eq!(
             Packet::read(r#"4312[{"ok":true,"epoch":"e","offset":9}]"#),
-            Packet::Ack { id: 12, answer: Ok(answer) }
+            Packet::Ack { id: 12, reply: Ok(reply) }
         );
         let refusal = Refusal { code: "overloaded".to_owned(), retry_ms: Some(500) };
         let refused = r#"433[{"ok":false,"code":"overloaded","message":"later","retry_ms":500}]"#;
-        assert_eq!(Packet::read(refused), Packet::Ack { id: 3, answer: Err(refusal) });
+        assert_eq!(Packet::read(refused), Packet::Ack { id: 3, reply: Err(refusal) });
         assert_eq!(Packet::read("41"), Packet::Other);
     }
 
     #[test]
-    fn history_in_an_answer_is_read() {
+    fn history_in_a_reply_is_parsed() {
         let sum = checksum("1.a.r.7", "r");
         let item = format!(r#"{{"offset":4,"epoch":"e","event":"m","args":["1.a.r.7","r",{sum}],"time_ms":1}}"#);
         let text = format!(r#"431[{{"ok":true,"epoch":"e","offset":9,"recovered":true,"history":[{item}]}}]"#);
-        let Packet::Ack { answer: Ok(answer), .. } = Packet::read(&text) else { panic!("{text}") };
-        assert_eq!(answer.recovered, Some(true));
-        assert_eq!(answer.items, [Item { at: Place { epoch: "e".to_owned(), offset: 4 }, mid: "1.a.r.7".to_owned() }]);
+        let Packet::Ack { reply: Ok(reply), .. } = Packet::read(&text) else { panic!("{text}") };
+        assert_eq!(reply.recovered, Some(true));
+        assert_eq!(
+            reply.items,
+            [Item { at: Position { epoch: "e".to_owned(), offset: 4 }, mid: "1.a.r.7".to_owned() }]
+        );
     }
 }

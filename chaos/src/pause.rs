@@ -5,13 +5,13 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::record::{Entry, What};
+use crate::record::{Entry, Event};
 
 /// The longest pause of each room that began between `from` and `to`, in milliseconds.
 pub(crate) fn of_rooms(entries: &[Entry], from: u64, to: u64) -> BTreeMap<String, u64> {
     let mut last: BTreeMap<&str, (u64, u64)> = BTreeMap::new();
     for entry in entries.iter().filter(|entry| entry.t >= from) {
-        if let What::Received { room, .. } = &entry.what {
+        if let Event::Received { room, .. } = &entry.what {
             let (seen, longest) = last.entry(room).or_insert((from, 0));
             if *seen < to {
                 *longest = (*longest).max(entry.t - *seen);
@@ -52,7 +52,7 @@ impl Pauses {
 
 impl std::fmt::Display for Pauses {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        let figures = |all: &[u64]| {
+        let summary = |all: &[u64]| {
             format!(
                 "p50 {} p99 {} max {} ms ({})",
                 percentile(all, 50),
@@ -61,7 +61,7 @@ impl std::fmt::Display for Pauses {
                 all.len()
             )
         };
-        write!(f, "pause of affected rooms {}, of others {}", figures(&self.affected), figures(&self.others))
+        write!(f, "pause of affected rooms {}, of others {}", summary(&self.affected), summary(&self.others))
     }
 }
 
@@ -78,7 +78,7 @@ mod tests {
     use super::*;
 
     fn received(t_ms: u64, room: &str) -> Entry {
-        let what = What::Received { room: room.to_owned(), mid: "m".to_owned() };
+        let what = Event::Received { room: room.to_owned(), mid: "m".to_owned() };
         Entry { t: t_ms * 1_000_000, who: "s".to_owned(), what }
     }
 

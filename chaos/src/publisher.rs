@@ -11,14 +11,14 @@ use std::time::Duration;
 
 use tokio::time::{Instant, MissedTickBehavior, interval, sleep, sleep_until};
 
-use crate::dice::Dice;
-use crate::packet::{Answer, Packet, Refusal, publish, question};
-use crate::record::What;
-use crate::stage::{Phase, Stage};
-use crate::wire::{Wire, WireError};
+use crate::connection::{Connection, ConnectionError};
+use crate::packet::{Packet, Refusal, Reply, publish, request};
+use crate::record::Event;
+use crate::rng::Rng;
+use crate::round_state::{Phase, RoundState};
 
 /// The reply timeout. It exceeds the 5 s for which a node waits for an owner.
-const ANSWER_PATIENCE: Duration = Duration::from_secs(8);
+const REPLY_TIMEOUT: Duration = Duration::from_secs(8);
 /// The delay before a reconnect, and before a refused message is retried.
 const RETRY: Duration = Duration::from_millis(100);
 
@@ -35,78 +35,90 @@ pub(crate) struct Publisher {
 /// A message that has no final reply yet.
 struct Pending {
     mid: String,
-    question: u64,
+    request_id: u64,
     /// When the message is sent again. While a reply is awaited, this is its deadline.
-    again: Instant,
+    resend_at: Instant,
     /// Whether a reply is awaited.
-    asked: bool,
+    awaiting_reply: bool,
 }
 
 struct State {
-    me: Publisher,
-    stage: Rc<Stage>,
+    config: Publisher,
+    round: Rc<RoundState>,
     numbers: Vec<u64>,
     pending: BTreeMap<usize, Pending>,
     next_room: usize,
-    next_question: u64,
-    open: Rc<Cell<usize>>,
+    next_request_id: u64,
+    pending_count: Rc<Cell<usize>>,
     /// Whether the last connection attempt succeeded.
-    came: bool,
+    connected: bool,
 }
 
 /// Publishes until the round is over.
-pub(crate) async fn run(me: Publisher, stage: Rc<Stage>) {
-    let (mut phase, open) = (stage.phase(), stage.counter());
-    let numbers = vec![0; me.rooms.len()];
-    let mut state =
-        State { me, stage, numbers, pending: BTreeMap::new(), next_room: 0, next_question: 0, open, came: false };
-    let (mut attempt, mut failed, mut dice) = (0, 0, Dice::of(&state.me.name));
+pub(crate) async fn run(config: Publisher, round: Rc<RoundState>) {
+    let (mut phase, open) = (round.phase(), round.counter());
+    let numbers = vec![0; config.rooms.len()];
+    let mut state = State {
+        config,
+        round,
+        numbers,
+        pending: BTreeMap::new(),
+        next_room: 0,
+        next_request_id: 0,
+        pending_count: open,
+        connected: false,
+    };
+    let (mut attempt, mut failed, mut rng) = (0, 0, Rng::from_name(&state.config.name));
     loop {
-        let Some(door) = state.stage.door(state.me.home, attempt) else { return };
+        let Some(endpoint) = state.round.endpoint(state.config.home, attempt) else { return };
         let served = tokio::select! {
-            served = state.serve(&door) => served,
+            served = state.serve(&endpoint) => served,
             _ = phase.wait_for(|phase| *phase == Phase::Over) => return,
         };
         let Err(error) = served;
-        state.lose(&error.to_string());
+        state.handle_disconnect(&error.to_string());
         attempt += 1;
-        failed = if state.came { 0 } else { failed + 1 };
-        sleep(state.stage.manner.pause(RETRY, failed, &mut dice)).await;
+        failed = if state.connected { 0 } else { failed + 1 };
+        sleep(state.round.manner.reconnect_delay(RETRY, failed, &mut rng)).await;
     }
 }
 
 impl State {
-    fn say(&self, what: What) {
-        self.stage.recorder.add(&self.me.name, what);
+    fn record(&self, what: Event) {
+        self.round.recorder.add(&self.config.name, what);
     }
 
     fn room(&self, index: usize) -> String {
-        self.me.rooms[index].clone()
+        self.config.rooms[index].clone()
     }
 
     /// Connects and publishes until the connection fails.
-    async fn serve(&mut self, door: &crate::stage::Door) -> Result<std::convert::Infallible, WireError> {
-        self.came = false;
-        let mut wire = Wire::connect(door).await?;
-        self.came = true;
-        self.say(What::Connected { node: door.name.clone() });
+    async fn serve(
+        &mut self,
+        endpoint: &crate::round_state::Door,
+    ) -> Result<std::convert::Infallible, ConnectionError> {
+        self.connected = false;
+        let mut connection = Connection::connect(endpoint).await?;
+        self.connected = true;
+        self.record(Event::Connected { node: endpoint.name.clone() });
         let now = Instant::now();
-        self.pending.values_mut().for_each(|pending| pending.again = now);
-        let phase = self.stage.phase();
-        let mut tick = interval(self.me.pace);
+        self.pending.values_mut().for_each(|pending| pending.resend_at = now);
+        let phase = self.round.phase();
+        let mut tick = interval(self.config.pace);
         tick.set_missed_tick_behavior(MissedTickBehavior::Delay);
         loop {
-            self.repeat_due(&mut wire);
-            let due = self.pending.values().map(|pending| pending.again).min().unwrap_or(now + ANSWER_PATIENCE * 1000);
+            self.repeat_due(&mut connection);
+            let due =
+                self.pending.values().map(|pending| pending.resend_at).min().unwrap_or(now + REPLY_TIMEOUT * 1000);
             tokio::select! {
-                packet = wire.packet() => {
-                    if let Packet::Ack { id, answer } = Packet::read(&packet?) {
-                        self.answered(id, answer);
+                packet = connection.receive() => {
+                    if let Packet::Ack { id, reply } = Packet::read(&packet?) {
+                        self.handle_reply(id, reply);
                     }
                 }
                 _ = tick.tick() => {
                     if *phase.borrow() == Phase::Burst {
-                        self.publish_next(&mut wire);
+                        self.publish_next(&mut connection);
                     }
                 }
                 () = sleep_until(due) => {}
@@ -115,64 +127,66 @@ impl State {
     }
 
     /// Publishes to the next room that has no message in flight.
-    fn publish_next(&mut self, wire: &mut Wire) {
-        let rooms = self.me.rooms.len();
+    fn publish_next(&mut self, connection: &mut Connection) {
+        let rooms = self.config.rooms.len();
         let free = (0..rooms).map(|step| (self.next_room + step) % rooms).find(|room| !self.pending.contains_key(room));
         let Some(room) = free else { return };
         self.next_room = room + 1;
         self.numbers[room] += 1;
-        let mid = format!("{}.{}.{}.{}", self.stage.prefix, self.me.name, self.me.rooms[room], self.numbers[room]);
-        let pending = Pending { mid, question: 0, again: Instant::now(), asked: false };
+        let mid =
+            format!("{}.{}.{}.{}", self.round.prefix, self.config.name, self.config.rooms[room], self.numbers[room]);
+        let pending = Pending { mid, request_id: 0, resend_at: Instant::now(), awaiting_reply: false };
         self.pending.insert(room, pending);
-        self.open.set(self.pending.len());
-        self.send(wire, room);
+        self.pending_count.set(self.pending.len());
+        self.send(connection, room);
     }
 
-    fn repeat_due(&mut self, wire: &mut Wire) {
+    fn repeat_due(&mut self, connection: &mut Connection) {
         let now = Instant::now();
         let due: Vec<usize> =
-            self.pending.iter().filter(|(_, pending)| pending.again <= now).map(|(room, _)| *room).collect();
+            self.pending.iter().filter(|(_, pending)| pending.resend_at <= now).map(|(room, _)| *room).collect();
         for room in due {
-            if let Some(pending) = self.pending.get(&room).filter(|pending| pending.asked) {
+            if let Some(pending) = self.pending.get(&room).filter(|pending| pending.awaiting_reply) {
                 let why = "no reply".to_owned();
-                self.say(What::Unknown { room: self.room(room), mid: pending.mid.clone(), why });
+                self.record(Event::Unknown { room: self.room(room), mid: pending.mid.clone(), why });
             }
-            self.send(wire, room);
+            self.send(connection, room);
         }
     }
 
-    fn send(&mut self, wire: &mut Wire, room: usize) {
+    fn send(&mut self, connection: &mut Connection, room: usize) {
         let name = self.room(room);
-        self.next_question += 1;
+        self.next_request_id += 1;
         let Some(pending) = self.pending.get_mut(&room) else { return };
-        (pending.question, pending.asked) = (self.next_question, true);
-        pending.again = Instant::now() + ANSWER_PATIENCE;
+        (pending.request_id, pending.awaiting_reply) = (self.next_request_id, true);
+        pending.resend_at = Instant::now() + REPLY_TIMEOUT;
         let mid = pending.mid.clone();
-        wire.say(&question(self.next_question, "room:publish", &publish(&name, &mid)));
-        self.say(What::Publish { room: name, mid });
+        connection.send(&request(self.next_request_id, "room:publish", &publish(&name, &mid)));
+        self.record(Event::Publish { room: name, mid });
     }
 
-    fn answered(&mut self, question: u64, answer: Result<Answer, Refusal>) {
-        let Some(room) = self.pending.iter().find(|(_, pending)| pending.question == question).map(|(room, _)| *room)
+    fn handle_reply(&mut self, request_id: u64, reply: Result<Reply, Refusal>) {
+        let Some(room) =
+            self.pending.iter().find(|(_, pending)| pending.request_id == request_id).map(|(room, _)| *room)
         else {
             return;
         };
         let (name, mid) = (self.room(room), self.pending[&room].mid.clone());
         let mut again = None;
-        match answer {
-            Ok(Answer { at: Some(at), .. }) => self.say(What::Acked { room: name, mid, at }),
-            Ok(_) => self.say(What::Unknown { room: name, mid, why: "a reply without a position".to_owned() }),
+        match reply {
+            Ok(Reply { at: Some(at), .. }) => self.record(Event::Acked { room: name, mid, at }),
+            Ok(_) => self.record(Event::Unknown { room: name, mid, why: "a reply without a position".to_owned() }),
             Err(Refusal { code, retry_ms }) => {
                 let wait = retry_ms.map_or(RETRY, Duration::from_millis);
                 match code.as_str() {
                     "timeout" | "internal" => {
-                        self.say(What::Unknown { room: name, mid, why: code });
+                        self.record(Event::Unknown { room: name, mid, why: code });
                         again = Some(wait);
                     }
                     _ => {
                         let later = ["overloaded", "draining", "rate_limited", "storage_full", "no_quorum"];
                         again = later.contains(&code.as_str()).then_some(wait);
-                        self.say(What::Refused { room: name, mid, code });
+                        self.record(Event::Refused { room: name, mid, code });
                     }
                 }
             }
@@ -180,27 +194,27 @@ impl State {
         match again {
             Some(wait) => {
                 if let Some(pending) = self.pending.get_mut(&room) {
-                    (pending.asked, pending.again) = (false, Instant::now() + wait);
+                    (pending.awaiting_reply, pending.resend_at) = (false, Instant::now() + wait);
                 }
             }
             None => {
                 self.pending.remove(&room);
             }
         }
-        self.open.set(self.pending.len());
+        self.pending_count.set(self.pending.len());
     }
 
-    fn lose(&mut self, why: &str) {
-        self.say(What::Disconnected { why: why.to_owned() });
+    fn handle_disconnect(&mut self, why: &str) {
+        self.record(Event::Disconnected { why: why.to_owned() });
         let lost: Vec<(usize, String)> = self
             .pending
             .iter()
-            .filter(|(_, pending)| pending.asked)
+            .filter(|(_, pending)| pending.awaiting_reply)
             .map(|(room, pending)| (*room, pending.mid.clone()))
             .collect();
         for (room, mid) in lost {
-            self.say(What::Unknown { room: self.room(room), mid, why: why.to_owned() });
+            self.record(Event::Unknown { room: self.room(room), mid, why: why.to_owned() });
         }
-        self.pending.values_mut().for_each(|pending| pending.asked = false);
+        self.pending.values_mut().for_each(|pending| pending.awaiting_reply = false);
     }
 }

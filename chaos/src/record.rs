@@ -20,12 +20,12 @@ pub(crate) struct Entry {
     pub(crate) who: String,
     /// The event.
     #[serde(flatten)]
-    pub(crate) what: What,
+    pub(crate) what: Event,
 }
 
 /// A position in a room.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, Serialize, Deserialize)]
-pub(crate) struct Place {
+pub(crate) struct Position {
     /// The room's epoch.
     pub(crate) epoch: String,
     /// The offset within the epoch.
@@ -37,7 +37,7 @@ pub(crate) struct Place {
 pub(crate) struct Item {
     /// The message's position.
     #[serde(flatten)]
-    pub(crate) at: Place,
+    pub(crate) at: Position,
     /// The message id.
     pub(crate) mid: String,
 }
@@ -45,11 +45,11 @@ pub(crate) struct Item {
 /// The event of an [`Entry`]. A `mid` is a message id of the form `ROUND.PUBLISHER.ROOM.NUMBER`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(tag = "op", rename_all = "snake_case")]
-pub(crate) enum What {
+pub(crate) enum Event {
     /// A message was sent, for the first time or again with the same `id`.
     Publish { room: String, mid: String },
     /// The message was acked.
-    Acked { room: String, mid: String, at: Place },
+    Acked { room: String, mid: String, at: Position },
     /// The message was refused, so it must not be stored.
     Refused { room: String, mid: String, code: String },
     /// The outcome is unknown: the connection closed, the reply timed out, or the reply reported an unknown outcome.
@@ -65,13 +65,13 @@ pub(crate) enum What {
     /// The client reconnected with its session id. `recovered` is true if the session and its rooms were restored.
     Returned { recovered: bool },
     /// A join succeeded, on a new connection or on one that was already in the room.
-    Joined { room: String, at: Place, since: Option<Place>, recovered: Option<bool>, items: Vec<Item> },
+    Joined { room: String, at: Position, since: Option<Position>, recovered: Option<bool>, items: Vec<Item> },
     /// A message arrived live. `room` is the room named in the message; `mid` begins with `?` if its checksum is wrong.
     Received { room: String, mid: String },
     /// `room:gap`.
-    Gap { room: String, at: Place },
+    Gap { room: String, at: Position },
     /// The complete history of a room, read after all faults had ended.
-    History { room: String, at: Place, items: Vec<Item> },
+    History { room: String, at: Position, items: Vec<Item> },
     /// An action of the test on the servers, such as a kill.
     Mark { what: String },
 }
@@ -81,7 +81,7 @@ pub(crate) struct Recorder {
     entries: RefCell<Vec<Entry>>,
     file: RefCell<BufWriter<std::fs::File>>,
     /// The error of a failed write, which `take` reports.
-    broken: Cell<Option<io::ErrorKind>>,
+    write_error: Cell<Option<io::ErrorKind>>,
 }
 
 impl Recorder {
@@ -91,11 +91,11 @@ impl Recorder {
     /// The file cannot be created.
     pub(crate) fn create(path: &std::path::Path) -> io::Result<Recorder> {
         let file = RefCell::new(BufWriter::new(std::fs::File::create(path)?));
-        Ok(Recorder { entries: RefCell::default(), file, broken: Cell::new(None) })
+        Ok(Recorder { entries: RefCell::default(), file, write_error: Cell::new(None) })
     }
 
     /// Records an event of session `who` at the current time.
-    pub(crate) fn add(&self, who: &str, what: What) {
+    pub(crate) fn add(&self, who: &str, what: Event) {
         self.push(Entry { t: clock::now_ns(), who: who.to_owned(), what });
     }
 
@@ -104,17 +104,17 @@ impl Recorder {
         let mut file = self.file.borrow_mut();
         let written = serde_json::to_writer(&mut *file, &entry).map_err(io::Error::from);
         if let Err(error) = written.and_then(|()| file.write_all(b"\n")) {
-            self.broken.set(Some(error.kind()));
+            self.write_error.set(Some(error.kind()));
         }
         self.entries.borrow_mut().push(entry);
     }
 
     /// The number of rooms in which a publish was acked since the last mark.
-    pub(crate) fn alive(&self) -> usize {
+    pub(crate) fn active_rooms(&self) -> usize {
         let entries = self.entries.borrow();
-        let newest = entries.iter().rev().take_while(|entry| !matches!(entry.what, What::Mark { .. }));
+        let newest = entries.iter().rev().take_while(|entry| !matches!(entry.what, Event::Mark { .. }));
         let acked =
-            |entry: &'_ Entry| if let What::Acked { room, .. } = &entry.what { Some(room.clone()) } else { None };
+            |entry: &'_ Entry| if let Event::Acked { room, .. } = &entry.what { Some(room.clone()) } else { None };
         newest.filter_map(acked).collect::<BTreeSet<_>>().len()
     }
 
@@ -124,7 +124,7 @@ impl Recorder {
     /// The file could not be written, so a finding could not be investigated afterwards.
     pub(crate) fn take(&self) -> io::Result<Vec<Entry>> {
         self.file.borrow_mut().flush()?;
-        if let Some(kind) = self.broken.get() {
+        if let Some(kind) = self.write_error.get() {
             return Err(kind.into());
         }
         let mut entries = std::mem::take(&mut *self.entries.borrow_mut());

@@ -12,26 +12,26 @@ use std::time::Duration;
 use anyhow::{Context as _, Result};
 use tokio::time::{Instant, sleep, timeout};
 
-use crate::check::{Anomaly, Counts, Promise, Verdict, check};
-use crate::fleet::Load;
-use crate::official::Official;
+use crate::check::{Anomaly, Counts, Expectations, Verdict, check};
+use crate::load::Load;
+use crate::official::OfficialClient;
 use crate::pause::{self, Pauses, percentile};
-use crate::record::{Entry, Recorder, What};
-use crate::stage::{Door, Manner, Phase, Stage};
-use crate::{auditor, clock, returns};
+use crate::record::{Entry, Event, Recorder};
+use crate::round_state::{Door, Manner, Phase, RoundState};
+use crate::{clock, final_history, reconnects};
 
 /// How long the clients may take to join. It is generous because join time is not under test.
-const ENTRY_PATIENCE: Duration = Duration::from_secs(60);
+const JOIN_TIMEOUT: Duration = Duration::from_secs(60);
 /// How long pending operations may take to complete after the cluster has recovered.
-const SETTLE_PATIENCE: Duration = Duration::from_secs(20);
+const SETTLE_TIMEOUT: Duration = Duration::from_secs(20);
 /// The minimum time for which publishing continues after the cluster has recovered.
-const AFTER: Duration = Duration::from_millis(1500);
+const MIN_LOAD_AFTER_RECOVERY: Duration = Duration::from_millis(1500);
 /// The minimum number of publishes per room and publisher in that time, so that each room is shown to work.
-const LAPS: u32 = 2;
+const MIN_CYCLES: u32 = 2;
 /// The wait for in-flight deliveries before the histories are read.
 const QUIET: Duration = Duration::from_millis(500);
 /// Limits the findings printed per round: a quarter of this number for each kind of anomaly.
-const SHOWN: usize = 12;
+const FINDINGS_PRINTED: usize = 12;
 
 /// A series of rounds on one cluster, and their totals.
 pub struct Rounds {
@@ -72,8 +72,8 @@ impl Fault {
 
 /// A round in progress.
 pub struct Round {
-    pub(crate) stage: Rc<Stage>,
-    pub(crate) official: Vec<Official>,
+    pub(crate) state: Rc<RoundState>,
+    pub(crate) official: Vec<OfficialClient>,
     /// How long publishing continues after the cluster has recovered.
     after: Duration,
 }
@@ -81,12 +81,12 @@ pub struct Round {
 impl Round {
     /// Replaces the endpoints to which clients reconnect, after nodes were added or removed.
     pub fn set_doors(&self, doors: Vec<Door>) {
-        self.stage.set_doors(doors);
+        self.state.set_endpoints(doors);
     }
 
     /// Makes every second subscriber leave permanently.
     pub fn farewell(&self) {
-        self.stage.farewell.cancel();
+        self.state.leave_signal.cancel();
     }
 }
 
@@ -111,10 +111,10 @@ pub struct Returns {
 impl Evidence {
     /// Computes the reconnect statistics.
     pub fn returns(&self) -> Returns {
-        let (comings, outages) = (returns::comings(&self.entries), returns::outages(&self.entries));
+        let (reconnects, outages) = (reconnects::reconnect_times(&self.entries), reconnects::outages(&self.entries));
         Returns {
-            count: comings.len(),
-            fullest_second: returns::most_in_a_second(&comings),
+            count: reconnects.len(),
+            fullest_second: reconnects::peak_per_second(&reconnects),
             outage_p50: percentile(&outages, 50),
             outage_p99: percentile(&outages, 99),
         }
@@ -122,13 +122,13 @@ impl Evidence {
 
     /// The number of clients that lost their connection since this time of [`crate::now_ns`].
     pub fn cut_off(&self, since: u64) -> usize {
-        returns::cut_off(&self.entries, since)
+        reconnects::disconnected_since(&self.entries, since)
     }
 
     /// The most reconnects in any one second of this span of [`crate::now_ns`].
     pub fn fullest_second(&self, span: &Range<u64>) -> usize {
-        let comings = returns::comings(&self.entries);
-        returns::most_in_a_second(&comings.into_iter().filter(|at| span.contains(at)).collect::<Vec<_>>())
+        let reconnects = reconnects::reconnect_times(&self.entries);
+        reconnects::peak_per_second(&reconnects.into_iter().filter(|at| span.contains(at)).collect::<Vec<_>>())
     }
 }
 
@@ -164,18 +164,18 @@ impl Rounds {
     /// The clients do not join in time.
     pub async fn begin(&mut self, doors: Vec<Door>, publishes: impl Fn(usize, &str) -> bool) -> Result<Round> {
         self.begun += 1;
-        let homes = doors.len();
-        let stage = Stage::new(self.recorder.clone(), format!("{}", self.begun), doors, self.manner);
-        let official = self.load.start(&stage, homes, publishes)?;
+        let endpoints = doors.len();
+        let state = RoundState::new(self.recorder.clone(), format!("{}", self.begun), doors, self.manner);
+        let official = self.load.start(&state, endpoints, publishes)?;
         let all_in = async {
-            while stage.newcomers() > 0 {
+            while state.joining() > 0 {
                 sleep(Duration::from_millis(20)).await;
             }
         };
-        let waited = timeout(ENTRY_PATIENCE, all_in).await;
-        waited.with_context(|| format!("{} clients did not join in time", stage.newcomers()))?;
+        let waited = timeout(JOIN_TIMEOUT, all_in).await;
+        waited.with_context(|| format!("{} clients did not join in time", state.joining()))?;
         sleep(Duration::from_millis(300)).await;
-        Ok(Round { stage, official, after: AFTER.max(self.load.lap(homes) * LAPS) })
+        Ok(Round { state, official, after: MIN_LOAD_AFTER_RECOVERY.max(self.load.cycle_time(endpoints) * MIN_CYCLES) })
     }
 
     /// Ends the round after the cluster has recovered, which took `healed`: waits for pending operations, reads the
@@ -184,51 +184,51 @@ impl Rounds {
     /// # Errors
     /// A client does not stop, or a node does not return its history.
     pub async fn end(&mut self, round: Round, fault: Fault, nodes: &[Door], healed: Duration) -> Result<Evidence> {
-        let Round { stage, official, after } = round;
+        let Round { state, official, after } = round;
         let (from, to) = (fault.at, clock::now_ns());
-        stage.mark("healed");
+        state.mark("healed");
         sleep(after).await;
         let alive = async {
-            while self.recorder.alive() < self.load.rooms {
+            while self.recorder.active_rooms() < self.load.rooms {
                 sleep(Duration::from_millis(100)).await;
             }
         };
         // A slow machine needs longer. The checker reports any room that still has no ack after the timeout.
-        let _ = timeout(SETTLE_PATIENCE, alive).await;
-        stage.set_phase(Phase::Settle);
+        let _ = timeout(SETTLE_TIMEOUT, alive).await;
+        state.set_phase(Phase::Settle);
         let begin = Instant::now();
-        while stage.open() > 0 && begin.elapsed() < SETTLE_PATIENCE {
+        while state.pending() > 0 && begin.elapsed() < SETTLE_TIMEOUT {
             sleep(Duration::from_millis(20)).await;
         }
         sleep(QUIET).await;
-        auditor::read(&self.recorder, nodes, &self.rooms()).await?;
-        stage.set_phase(Phase::Over);
+        final_history::read(&self.recorder, nodes, &self.rooms()).await?;
+        state.set_phase(Phase::Over);
         for client in official {
             client.end().await?;
         }
-        stage.tasks.close();
-        timeout(SETTLE_PATIENCE, stage.tasks.wait()).await.context("the clients did not stop in time")?;
+        state.tasks.close();
+        timeout(SETTLE_TIMEOUT, state.tasks.wait()).await.context("the clients did not stop in time")?;
         let entries = self.recorder.take().context("the record cannot be written")?;
-        let promise = Promise {
-            prefix: format!("{}.", stage.prefix),
-            apart: fault.apart.as_ref().map(|node| sessions_of(&entries, node)).unwrap_or_default(),
+        let expected = Expectations {
+            prefix: format!("{}.", state.prefix),
+            minority: fault.apart.as_ref().map(|node| sessions_of(&entries, node)).unwrap_or_default(),
             split: fault.split,
             earlier: self.earlier.clone(),
         };
-        let verdict = check(&entries, &promise);
+        let verdict = check(&entries, &expected);
         let mut pauses = Pauses::default();
         pauses.add(pause::of_rooms(&entries, from, to), &fault.affected);
         for entry in &entries {
-            if let What::Acked { room, mid, .. } = &entry.what {
+            if let Event::Acked { room, mid, .. } = &entry.what {
                 self.earlier.insert((room.clone(), mid.clone()));
             }
         }
-        self.note(&verdict, &pauses, &fault.what, healed);
+        self.report(&verdict, &pauses, &fault.what, healed);
         Ok(Evidence { entries })
     }
 
     /// Adds a round to the totals and prints its result.
-    fn note(&mut self, verdict: &Verdict, pauses: &Pauses, what: &str, healed: Duration) {
+    fn report(&mut self, verdict: &Verdict, pauses: &Pauses, what: &str, healed: Duration) {
         let slow = pauses.affected_p99() > self.pause_max;
         let clean = verdict.findings.is_empty() && !slow;
         self.clean += u32::from(clean);
@@ -256,7 +256,7 @@ impl Rounds {
         for finding in &verdict.findings {
             let kind = shown.entry(finding.anomaly).or_default();
             *kind += 1;
-            if *kind <= SHOWN / 4 {
+            if *kind <= FINDINGS_PRINTED / 4 {
                 println!("    {finding}");
             }
         }
@@ -271,10 +271,10 @@ impl Rounds {
 
     /// Prints the totals. Returns true if every round was clean.
     pub fn finish(self) -> bool {
-        let figures: Vec<String> =
+        let totals: Vec<String> =
             self.anomalies.iter().map(|(anomaly, count)| format!("{count} {}", anomaly.as_str())).collect();
         println!("all rounds: {}", self.counts);
-        println!("  {}", figures.join(", "));
+        println!("  {}", totals.join(", "));
         println!("  {}", self.pauses);
         println!("{} rounds, {} clean", self.begun, self.clean);
         self.begun == self.clean
@@ -283,6 +283,6 @@ impl Rounds {
 
 /// The sessions that were connected to this node at any time.
 fn sessions_of(entries: &[Entry], name: &str) -> BTreeSet<String> {
-    let connected = |entry: &&Entry| matches!(&entry.what, What::Connected { node } if node == name);
+    let connected = |entry: &&Entry| matches!(&entry.what, Event::Connected { node } if node == name);
     entries.iter().filter(connected).map(|entry| entry.who.clone()).collect()
 }

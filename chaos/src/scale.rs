@@ -10,8 +10,8 @@ use tokio::time::sleep;
 
 use crate::clock;
 use crate::cluster::Cluster;
+use crate::harness::{Harness, Options};
 use crate::round::Fault;
-use crate::test::{Options, Test};
 
 /// Options of `chaos form`.
 #[derive(Clone, Debug, Args)]
@@ -38,46 +38,47 @@ pub(crate) struct ScaleArgs {
 pub(crate) async fn form(args: FormArgs) -> Result<bool> {
     let mut held = true;
     for (nodes, max) in [(3, args.three_max), (5, args.five_max)] {
-        let (mut test, formed) =
-            Test::start(args.options.clone().within(&format!("{nodes}")), nodes, nodes, None).await?;
+        let (mut harness, formed) =
+            Harness::start(args.options.clone().within(&format!("{nodes}")), nodes, nodes, None).await?;
         let formed = formed.as_millis();
-        test.demand(&format!("{nodes} nodes formed a cluster in {formed} ms, at most {max}"), formed <= max.into());
-        let round = test.begin(|_, _| true).await?;
+        harness.check(&format!("{nodes} nodes formed a cluster in {formed} ms, at most {max}"), formed <= max.into());
+        let round = harness.begin(|_, _| true).await?;
         let at = clock::now_ns();
         sleep(Duration::from_secs(2)).await;
-        test.end(round, Fault { what: "no fault".to_owned(), at, ..Fault::default() }).await?;
-        held &= test.finish().await?;
+        harness.end(round, Fault { what: "no fault".to_owned(), at, ..Fault::default() }).await?;
+        held &= harness.finish().await?;
     }
     Ok(held)
 }
 
 /// Scales from three nodes to five and then to two. Returns true if the round was clean.
 pub(crate) async fn run(args: ScaleArgs) -> Result<bool> {
-    let (mut test, _) = Test::start(args.options, 3, 5, None).await?;
-    let round = test.begin(|_, _| true).await?;
+    let (mut harness, _) = Harness::start(args.options, 3, 5, None).await?;
+    let round = harness.begin(|_, _| true).await?;
     let at = clock::now_ns();
     for more in [3, 4] {
-        round.stage.mark(&format!("start gw-{more}"));
-        test.cluster.start(more)?;
+        round.state.mark(&format!("start gw-{more}"));
+        harness.cluster.start(more)?;
     }
-    let grown = test.cluster.healed(Duration::from_secs(60)).await.context("the five nodes did not become healthy")?;
+    let grown =
+        harness.cluster.wait_healthy(Duration::from_secs(60)).await.context("the five nodes did not become healthy")?;
     println!("3 → 5 took {:.1} s", grown.as_secs_f64());
-    round.stage.set_doors(test.cluster.doors());
+    round.state.set_endpoints(harness.cluster.endpoints());
     sleep(Duration::from_secs(2)).await;
-    println!("{}", handovers(&test.cluster).await?);
+    println!("{}", handovers(&harness.cluster).await?);
     for less in [4, 3, 2] {
-        round.stage.mark(&format!("SIGTERM gw-{less}"));
-        let status = test.cluster.stop(less).await?;
+        round.state.mark(&format!("SIGTERM gw-{less}"));
+        let status = harness.cluster.stop(less).await?;
         if !status.success() {
             bail!("gw-{less} ended with {status} on SIGTERM");
         }
-        round.stage.set_doors(test.cluster.doors());
-        test.cluster.healed(Duration::from_secs(60)).await?;
+        round.state.set_endpoints(harness.cluster.endpoints());
+        harness.cluster.wait_healthy(Duration::from_secs(60)).await?;
         sleep(Duration::from_secs(1)).await;
     }
-    let affected = test.rooms.iter().cloned().collect();
-    test.end(round, Fault { what: "3 nodes, 5, 2".to_owned(), at, affected, ..Fault::default() }).await?;
-    test.finish().await
+    let affected = harness.rooms.iter().cloned().collect();
+    harness.end(round, Fault { what: "3 nodes, 5, 2".to_owned(), at, affected, ..Fault::default() }).await?;
+    harness.finish().await
 }
 
 /// Waits until no more slots move, and returns a summary of how long the handovers froze them.

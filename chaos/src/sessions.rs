@@ -14,17 +14,17 @@ use tokio::time::{sleep, timeout};
 
 use crate::balancer::Balancer;
 use crate::clock;
-use crate::kill::touched;
-use crate::official::{self, Official};
+use crate::harness::{Harness, Options};
+use crate::kill::affected_rooms;
+use crate::official::{self, OfficialClient};
 use crate::pause::percentile;
-use crate::record::{Entry, What};
+use crate::record::{Entry, Event};
 use crate::round::{Fault, Round};
-use crate::test::{Options, Test};
 
 /// Clients per process. With more, the client process would be the bottleneck.
 const PER_PROCESS: usize = 100;
 /// How long all clients may take to join or to reconnect.
-const PATIENCE: Duration = Duration::from_secs(30);
+const JOIN_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Options of `chaos sessions`.
 #[derive(Clone, Debug, Args)]
@@ -44,49 +44,49 @@ pub(crate) struct SessionsArgs {
 
 /// The times until clients had recovered their sessions, in milliseconds.
 #[derive(Debug, Default, PartialEq, Eq)]
-struct Returns {
+struct RecoveryTimes {
     /// Measured from the kill.
-    whole: Vec<u64>,
+    total: Vec<u64>,
     /// Measured from the kill, minus the client's own delay before its first reconnect attempt.
-    beyond: Vec<u64>,
+    without_delay: Vec<u64>,
 }
 
 /// Runs the rounds. Returns true if every round was clean and all sessions were recovered in time.
 pub(crate) async fn run(args: SessionsArgs) -> Result<bool> {
-    let (mut test, _) = Test::start(args.options, 3, 3, None).await?;
-    let balancer = Balancer::start(test.cluster.backends()).await?;
-    let mut all = Returns::default();
+    let (mut harness, _) = Harness::start(args.options, 3, 3, None).await?;
+    let balancer = Balancer::start(harness.cluster.backends()).await?;
+    let mut all = RecoveryTimes::default();
     for turn in 0..args.rounds {
         let victim = turn as usize % 3;
         balancer.all_ready().await?;
         balancer.prefer(Some(victim));
-        let mut round = test.begin(|_, _| true).await?;
-        start(&mut round, args.clients, &balancer, &test.rooms).await?;
-        let triples = test.triples().await?;
-        sleep(Duration::from_millis(test.dice.between(200, 2_000))).await;
+        let mut round = harness.begin(|_, _| true).await?;
+        start(&mut round, args.clients, &balancer, &harness.rooms).await?;
+        let replica_sets = harness.replica_sets().await?;
+        sleep(Duration::from_millis(harness.rng.between(200, 2_000))).await;
         // The guarantees cover the loss of one node from a healthy cluster.
-        test.whole().await?;
+        harness.wait_healthy().await?;
         balancer.prefer(None);
         let at = clock::now_ns();
-        let what = format!("killed {} with {} sessions", test.cluster.name(victim), args.clients);
-        round.stage.mark(&what);
-        test.cluster.kill(victim).await?;
+        let what = format!("killed {} with {} sessions", harness.cluster.name(victim), args.clients);
+        round.state.mark(&what);
+        harness.cluster.kill(victim).await?;
         // Give every client time to notice the disconnect.
         sleep(Duration::from_millis(200)).await;
-        all_in(&round.official).await.context("the clients did not reconnect in time")?;
-        test.cluster.start(victim)?;
-        let fault = Fault { what, at, affected: touched(&triples, victim), ..Fault::default() };
-        let back = Returns::of(&test.end(round, fault).await?, at);
+        wait_joined(&round.official).await.context("the clients did not reconnect in time")?;
+        harness.cluster.start(victim)?;
+        let fault = Fault { what, at, affected: affected_rooms(&replica_sets, victim), ..Fault::default() };
+        let back = RecoveryTimes::of(&harness.end(round, fault).await?, at);
         println!("  {back}");
         all.add(back);
     }
-    let (owed, p99) = (args.clients * args.rounds as usize, percentile(&all.whole, 99));
-    test.demand(
-        &format!("{} of {owed} sessions were recovered on another node", all.whole.len()),
-        all.whole.len() == owed,
+    let (expected, p99) = (args.clients * args.rounds as usize, percentile(&all.total, 99));
+    harness.check(
+        &format!("{} of {expected} sessions were recovered on another node", all.total.len()),
+        all.total.len() == expected,
     );
-    test.demand(&format!("{all}; at most {} at p99", args.back_max), p99 <= args.back_max);
-    test.finish().await
+    harness.check(&format!("{all}; at most {} at p99", args.back_max), p99 <= args.back_max);
+    harness.finish().await
 }
 
 /// Starts official clients with connection state recovery behind the balancer, and waits until they have joined their
@@ -94,58 +94,58 @@ pub(crate) async fn run(args: SessionsArgs) -> Result<bool> {
 pub(crate) async fn start(round: &mut Round, clients: usize, balancer: &Balancer, rooms: &[String]) -> Result<()> {
     for (number, from) in (0..clients).step_by(PER_PROCESS).enumerate() {
         let some = PER_PROCESS.min(clients - from);
-        round.official.push(official::start_returning(&round.stage, number, some, &balancer.door(), rooms)?);
+        round.official.push(official::start_recovering(&round.state, number, some, &balancer.endpoint(), rooms)?);
     }
-    all_in(&round.official).await.context("the clients did not join in time")
+    wait_joined(&round.official).await.context("the clients did not join in time")
 }
 
 /// Waits until all clients of these processes are in their rooms.
-async fn all_in(clients: &[Official]) -> Result<()> {
-    let calm = async {
-        while clients.iter().any(|client| client.open() > 0) {
+async fn wait_joined(clients: &[OfficialClient]) -> Result<()> {
+    let joined = async {
+        while clients.iter().any(|client| client.pending() > 0) {
             sleep(Duration::from_millis(20)).await;
         }
     };
-    Ok(timeout(PATIENCE, calm).await?)
+    Ok(timeout(JOIN_TIMEOUT, joined).await?)
 }
 
-impl Returns {
+impl RecoveryTimes {
     /// The recovery times after a kill at time `killed`.
-    fn of(entries: &[Entry], killed: u64) -> Returns {
+    fn of(entries: &[Entry], killed: u64) -> RecoveryTimes {
         let mut gone: BTreeMap<&str, u64> = BTreeMap::new();
         let mut paused: BTreeMap<&str, u64> = BTreeMap::new();
-        let mut returns = Returns::default();
+        let mut times = RecoveryTimes::default();
         for Entry { t, who, what } in entries.iter().filter(|entry| entry.t >= killed) {
-            if let What::Disconnected { .. } = what {
+            if let Event::Disconnected { .. } = what {
                 gone.entry(who).or_insert(*t);
-            } else if let (What::Retrying, Some(gone)) = (what, gone.get(who.as_str())) {
+            } else if let (Event::Retrying, Some(gone)) = (what, gone.get(who.as_str())) {
                 paused.entry(who).or_insert(t - gone);
-            } else if let What::Returned { recovered: true } = what {
+            } else if let Event::Returned { recovered: true } = what {
                 let paused = paused.get(who.as_str()).copied().unwrap_or_default();
-                returns.whole.push((t - killed) / 1_000_000);
-                returns.beyond.push((t - killed - paused) / 1_000_000);
+                times.total.push((t - killed) / 1_000_000);
+                times.without_delay.push((t - killed - paused) / 1_000_000);
             }
         }
-        returns
+        times
     }
 
-    fn add(&mut self, other: Returns) {
-        self.whole.extend(other.whole);
-        self.beyond.extend(other.beyond);
+    fn add(&mut self, other: RecoveryTimes) {
+        self.total.extend(other.total);
+        self.without_delay.extend(other.without_delay);
     }
 }
 
-impl fmt::Display for Returns {
+impl fmt::Display for RecoveryTimes {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let figures = |all: &[u64]| {
+        let summary = |all: &[u64]| {
             let [p50, p99, max] = [50, 99, 100].map(|percent| percentile(all, percent));
             format!("p50 {p50} p99 {p99} max {max} ms")
         };
-        let (whole, beyond) = (figures(&self.whole), figures(&self.beyond));
+        let (total, without_delay) = (summary(&self.total), summary(&self.without_delay));
         write!(
             f,
-            "{} sessions recovered after {whole}; without the clients' first reconnect delay {beyond}",
-            self.whole.len()
+            "{} sessions recovered after {total}; without the clients' first reconnect delay {without_delay}",
+            self.total.len()
         )
     }
 }
@@ -155,16 +155,19 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_return_counts_from_the_kill_and_only_the_first_pause_is_the_clients_own() {
-        let entry = |t_ms: u64, what: What| Entry { t: t_ms * 1_000_000, who: "a".to_owned(), what };
-        let gone = || What::Disconnected { why: "transport close".to_owned() };
+    fn recovery_time_counts_from_the_kill_and_excludes_only_the_first_reconnect_delay() {
+        let entry = |t_ms: u64, what: Event| Entry { t: t_ms * 1_000_000, who: "a".to_owned(), what };
+        let gone = || Event::Disconnected { why: "transport close".to_owned() };
         let entries = [
-            entry(900, What::Retrying),
+            entry(900, Event::Retrying),
             entry(1_010, gone()),
-            entry(1_610, What::Retrying),
-            entry(2_700, What::Retrying),
-            entry(2_750, What::Returned { recovered: true }),
+            entry(1_610, Event::Retrying),
+            entry(2_700, Event::Retrying),
+            entry(2_750, Event::Returned { recovered: true }),
         ];
-        assert_eq!(Returns::of(&entries, 1_000_000_000), Returns { whole: vec![1_750], beyond: vec![1_150] });
+        assert_eq!(
+            RecoveryTimes::of(&entries, 1_000_000_000),
+            RecoveryTimes { total: vec![1_750], without_delay: vec![1_150] }
+        );
     }
 }

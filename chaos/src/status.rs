@@ -55,7 +55,7 @@ impl Report {
     }
 
     /// The reason why a cluster of `size` nodes is not healthy; `None` if it is healthy.
-    pub(crate) fn ill(&self, size: usize) -> Option<String> {
+    pub(crate) fn problem(&self, size: usize) -> Option<String> {
         if self.alive() != size {
             return Some(format!("{} alive", self.alive()));
         }

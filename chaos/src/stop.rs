@@ -10,9 +10,9 @@ use rustix::process::Signal;
 use tokio::time::sleep;
 
 use crate::clock;
-use crate::kill::{choose, touched};
+use crate::harness::{Harness, Options};
+use crate::kill::{affected_rooms, choose};
 use crate::round::Fault;
-use crate::test::{Options, Test};
 
 /// Options of `chaos stop`.
 #[derive(Clone, Debug, Args)]
@@ -29,26 +29,26 @@ pub(crate) struct StopArgs {
 
 /// Runs the rounds. Returns true if every round was clean.
 pub(crate) async fn run(args: StopArgs) -> Result<bool> {
-    let (mut test, _) = Test::start(args.options, 3, 3, None).await?;
+    let (mut harness, _) = Harness::start(args.options, 3, 3, None).await?;
     for turn in 0..args.rounds {
-        let round = test.begin(|_, _| true).await?;
-        let triples = test.triples().await?;
-        let part = ["owner", "replica", "witness"][turn as usize % 3];
-        let (victim, what) = choose(&mut test, &triples, part)?;
+        let round = harness.begin(|_, _| true).await?;
+        let replica_sets = harness.replica_sets().await?;
+        let role = ["owner", "replica", "witness"][turn as usize % 3];
+        let (victim, what) = choose(&mut harness, &replica_sets, role)?;
         let length = args.lengths.get(turn as usize % args.lengths.len().max(1)).copied().unwrap_or(1_000);
-        sleep(Duration::from_millis(test.dice.between(200, 2000))).await;
-        test.whole().await?;
+        sleep(Duration::from_millis(harness.rng.between(200, 2000))).await;
+        harness.wait_healthy().await?;
         let at = clock::now_ns();
-        round.stage.mark(&format!("SIGSTOP {what}"));
-        test.cluster.signal(victim, Signal::STOP)?;
+        round.state.mark(&format!("SIGSTOP {what}"));
+        harness.cluster.signal(victim, Signal::STOP)?;
         sleep(Duration::from_millis(length)).await;
-        round.stage.mark("SIGCONT");
-        test.cluster.signal(victim, Signal::CONT)?;
+        round.state.mark("SIGCONT");
+        harness.cluster.signal(victim, Signal::CONT)?;
         // Give the node time to detect that it was suspended.
         sleep(Duration::from_secs(1)).await;
         let what = format!("suspended {what} for {length} ms");
-        let fault = Fault { what, at, affected: touched(&triples, victim), ..Fault::default() };
-        test.end(round, fault).await?;
+        let fault = Fault { what, at, affected: affected_rooms(&replica_sets, victim), ..Fault::default() };
+        harness.end(round, fault).await?;
     }
-    test.finish().await
+    harness.finish().await
 }

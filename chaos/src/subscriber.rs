@@ -10,14 +10,14 @@ use std::time::Duration;
 
 use tokio::time::{Instant, interval_at, sleep, sleep_until};
 
-use crate::dice::Dice;
-use crate::packet::{Answer, Packet, Refusal, question};
-use crate::record::{Place, What};
-use crate::stage::{Door, Phase, Stage};
-use crate::wire::{Wire, WireError};
+use crate::connection::{Connection, ConnectionError};
+use crate::packet::{Packet, Refusal, Reply, request};
+use crate::record::{Event, Position};
+use crate::rng::Rng;
+use crate::round_state::{Door, Phase, RoundState};
 
 /// The timeout of a join.
-const ANSWER_PATIENCE: Duration = Duration::from_secs(8);
+const REPLY_TIMEOUT: Duration = Duration::from_secs(8);
 /// The delay before a reconnect, and before a refused join is retried.
 const RETRY: Duration = Duration::from_millis(150);
 /// The number of most recent messages requested after a gap.
@@ -31,106 +31,106 @@ pub(crate) struct Subscriber {
     /// The interval at which one of the rooms is rejoined.
     pub(crate) refresh: Duration,
     /// The delay before the first periodic rejoin on a connection.
-    pub(crate) turn: Duration,
+    pub(crate) first_refresh: Duration,
     /// Whether the subscriber leaves when the round's leave signal is given.
-    pub(crate) is_guest: bool,
-    /// Held until all rooms are joined; see [`Stage::newcomer`].
-    pub(crate) newcomer: Option<Rc<()>>,
+    pub(crate) leaves_early: bool,
+    /// Held until all rooms are joined; see [`RoundState::joining_guard`].
+    pub(crate) joining: Option<Rc<()>>,
 }
 
 /// A join that has no reply yet.
-struct Asked {
+struct PendingJoin {
     room: usize,
-    since: Option<Place>,
+    since: Option<Position>,
     deadline: Instant,
 }
 
 struct State {
-    me: Subscriber,
-    stage: Rc<Stage>,
-    cursors: HashMap<usize, Place>,
+    config: Subscriber,
+    round: Rc<RoundState>,
+    cursors: HashMap<usize, Position>,
     /// The rooms to join, each with the earliest time of the next attempt.
     missing: BTreeMap<usize, Instant>,
     /// Rooms that reported a gap. Their next join requests the most recent messages instead of using the cursor.
-    broken: Vec<usize>,
-    asked: HashMap<u64, Asked>,
-    next_question: u64,
-    open: Rc<Cell<usize>>,
+    gapped: Vec<usize>,
+    joins: HashMap<u64, PendingJoin>,
+    next_request_id: u64,
+    pending_count: Rc<Cell<usize>>,
     /// Whether the last connection attempt succeeded.
-    came: bool,
+    connected: bool,
 }
 
 /// Receives until the round is over.
-pub(crate) async fn run(me: Subscriber, stage: Rc<Stage>) {
-    let (mut phase, open) = (stage.phase(), stage.counter());
+pub(crate) async fn run(config: Subscriber, round: Rc<RoundState>) {
+    let (mut phase, open) = (round.phase(), round.counter());
     let mut state = State {
-        me,
-        stage,
+        config,
+        round,
         cursors: HashMap::new(),
         missing: BTreeMap::new(),
-        broken: Vec::new(),
-        asked: HashMap::new(),
-        next_question: 0,
-        open,
-        came: false,
+        gapped: Vec::new(),
+        joins: HashMap::new(),
+        next_request_id: 0,
+        pending_count: open,
+        connected: false,
     };
-    let (farewell, is_guest) = (state.stage.farewell.clone(), state.me.is_guest);
-    let (mut attempt, mut failed, mut dice) = (0, 0, Dice::of(&state.me.name));
+    let (leave_signal, leaves_early) = (state.round.leave_signal.clone(), state.config.leaves_early);
+    let (mut attempt, mut failed, mut rng) = (0, 0, Rng::from_name(&state.config.name));
     loop {
         state.begin();
-        let Some(door) = state.stage.door(state.me.home, attempt) else { return };
+        let Some(endpoint) = state.round.endpoint(state.config.home, attempt) else { return };
         let served = tokio::select! {
-            served = state.serve(&door) => served,
+            served = state.serve(&endpoint) => served,
             _ = phase.wait_for(|phase| *phase == Phase::Over) => return,
-            () = farewell.cancelled(), if is_guest => {
-                state.open.set(0);
-                return state.say(What::Left);
+            () = leave_signal.cancelled(), if leaves_early => {
+                state.pending_count.set(0);
+                return state.record(Event::Left);
             }
         };
         let Err(error) = served;
-        state.say(What::Disconnected { why: error.to_string() });
+        state.record(Event::Disconnected { why: error.to_string() });
         attempt += 1;
-        failed = if state.came { 0 } else { failed + 1 };
-        sleep(state.stage.manner.pause(RETRY, failed, &mut dice)).await;
+        failed = if state.connected { 0 } else { failed + 1 };
+        sleep(state.round.manner.reconnect_delay(RETRY, failed, &mut rng)).await;
     }
 }
 
 impl State {
-    fn say(&self, what: What) {
-        self.stage.recorder.add(&self.me.name, what);
+    fn record(&self, what: Event) {
+        self.round.recorder.add(&self.config.name, what);
     }
 
     /// Marks all rooms as not joined, before a new connection.
     fn begin(&mut self) {
-        self.asked.clear();
+        self.joins.clear();
         let now = Instant::now();
-        self.missing = (0..self.me.rooms.len()).map(|room| (room, now)).collect();
+        self.missing = (0..self.config.rooms.len()).map(|room| (room, now)).collect();
         self.count();
     }
 
     fn count(&self) {
-        self.open.set(self.missing.len() + self.asked.len());
+        self.pending_count.set(self.missing.len() + self.joins.len());
     }
 
     /// Connects and receives until the connection fails.
-    async fn serve(&mut self, door: &Door) -> Result<std::convert::Infallible, WireError> {
-        self.came = false;
-        let mut wire = Wire::connect(door).await?;
-        self.came = true;
-        self.say(What::Connected { node: door.name.clone() });
-        let (mut refresh, mut turn) = (interval_at(Instant::now() + self.me.turn, self.me.refresh), 0);
-        let phase = self.stage.phase();
+    async fn serve(&mut self, endpoint: &Door) -> Result<std::convert::Infallible, ConnectionError> {
+        self.connected = false;
+        let mut connection = Connection::connect(endpoint).await?;
+        self.connected = true;
+        self.record(Event::Connected { node: endpoint.name.clone() });
+        let (mut refresh, mut turn) = (interval_at(Instant::now() + self.config.first_refresh, self.config.refresh), 0);
+        let phase = self.round.phase();
         loop {
-            self.join_due(&mut wire);
-            let due = self.missing.values().copied().chain(self.asked.values().map(|asked| asked.deadline)).min();
-            let due = due.unwrap_or_else(|| Instant::now() + ANSWER_PATIENCE);
+            self.join_due(&mut connection);
+            let due = self.missing.values().copied().chain(self.joins.values().map(|pending| pending.deadline)).min();
+            let due = due.unwrap_or_else(|| Instant::now() + REPLY_TIMEOUT);
             tokio::select! {
-                packet = wire.packet() => self.handle(Packet::read(&packet?)),
+                packet = connection.receive() => self.handle(Packet::read(&packet?)),
                 _ = refresh.tick() => {
-                    let quiet = self.missing.is_empty() && self.asked.is_empty();
+                    let quiet = self.missing.is_empty() && self.joins.is_empty();
                     if quiet && *phase.borrow() == Phase::Burst {
                         turn += 1;
-                        self.join(&mut wire, turn % self.me.rooms.len());
+                        self.join(&mut connection, turn % self.config.rooms.len());
                     }
                 }
                 () = sleep_until(due) => {}
@@ -139,67 +139,68 @@ impl State {
         }
     }
 
-    fn join_due(&mut self, wire: &mut Wire) {
+    fn join_due(&mut self, connection: &mut Connection) {
         let now = Instant::now();
-        let late: Vec<u64> = self.asked.iter().filter(|(_, asked)| asked.deadline <= now).map(|(id, _)| *id).collect();
+        let late: Vec<u64> =
+            self.joins.iter().filter(|(_, pending)| pending.deadline <= now).map(|(id, _)| *id).collect();
         for id in late {
-            if let Some(asked) = self.asked.remove(&id) {
-                self.missing.insert(asked.room, now);
+            if let Some(pending) = self.joins.remove(&id) {
+                self.missing.insert(pending.room, now);
             }
         }
         let due: Vec<usize> = self.missing.iter().filter(|(_, at)| **at <= now).map(|(room, _)| *room).collect();
         for room in due {
             self.missing.remove(&room);
-            self.join(wire, room);
+            self.join(connection, room);
         }
     }
 
-    fn join(&mut self, wire: &mut Wire, room: usize) {
-        let since = if self.broken.contains(&room) { None } else { self.cursors.get(&room).cloned() };
-        let name = &self.me.rooms[room];
+    fn join(&mut self, connection: &mut Connection, room: usize) {
+        let since = if self.gapped.contains(&room) { None } else { self.cursors.get(&room).cloned() };
+        let name = &self.config.rooms[room];
         let argument = match &since {
             Some(at) => serde_json::json!({ "room": name, "history": { "since": at.offset, "epoch": at.epoch } }),
-            None if self.broken.contains(&room) => serde_json::json!({ "room": name, "history": { "last": LAST } }),
+            None if self.gapped.contains(&room) => serde_json::json!({ "room": name, "history": { "last": LAST } }),
             None => serde_json::json!({ "room": name }),
         };
-        self.next_question += 1;
-        wire.say(&question(self.next_question, "room:join", &argument));
-        let deadline = Instant::now() + ANSWER_PATIENCE;
-        self.asked.insert(self.next_question, Asked { room, since, deadline });
+        self.next_request_id += 1;
+        connection.send(&request(self.next_request_id, "room:join", &argument));
+        let deadline = Instant::now() + REPLY_TIMEOUT;
+        self.joins.insert(self.next_request_id, PendingJoin { room, since, deadline });
     }
 
     fn handle(&mut self, packet: Packet) {
         match packet {
-            Packet::Message { room, mid } => self.say(What::Received { room, mid }),
+            Packet::Message { room, mid } => self.record(Event::Received { room, mid }),
             Packet::Gap { room, at } => {
-                let number = self.me.rooms.iter().position(|name| *name == room);
-                self.say(What::Gap { room, at });
+                let number = self.config.rooms.iter().position(|name| *name == room);
+                self.record(Event::Gap { room, at });
                 if let Some(number) = number {
-                    self.broken.push(number);
+                    self.gapped.push(number);
                     self.missing.insert(number, Instant::now());
                 }
             }
-            Packet::Ack { id, answer } => {
-                if let Some(asked) = self.asked.remove(&id) {
-                    self.answered(asked, answer);
+            Packet::Ack { id, reply } => {
+                if let Some(pending) = self.joins.remove(&id) {
+                    self.handle_reply(pending, reply);
                 }
             }
             Packet::Other => {}
         }
     }
 
-    fn answered(&mut self, asked: Asked, answer: Result<Answer, Refusal>) {
-        let Asked { room, since, .. } = asked;
-        match answer {
-            Ok(Answer { at: Some(at), recovered, items, .. }) => {
-                self.broken.retain(|broken| *broken != room);
+    fn handle_reply(&mut self, pending: PendingJoin, reply: Result<Reply, Refusal>) {
+        let PendingJoin { room, since, .. } = pending;
+        match reply {
+            Ok(Reply { at: Some(at), recovered, items, .. }) => {
+                self.gapped.retain(|broken| *broken != room);
                 self.cursors.insert(room, at.clone());
-                if self.cursors.len() == self.me.rooms.len() {
-                    self.me.newcomer = None;
+                if self.cursors.len() == self.config.rooms.len() {
+                    self.config.joining = None;
                 }
                 // Ignore messages of earlier rounds: the clients that were members then are gone.
-                let items = items.into_iter().filter(|item| item.mid.starts_with(&self.stage.prefix)).collect();
-                self.say(What::Joined { room: self.me.rooms[room].clone(), at, since, recovered, items });
+                let items = items.into_iter().filter(|item| item.mid.starts_with(&self.round.prefix)).collect();
+                self.record(Event::Joined { room: self.config.rooms[room].clone(), at, since, recovered, items });
             }
             Ok(_) => {
                 self.missing.insert(room, Instant::now() + RETRY);

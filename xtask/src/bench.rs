@@ -7,25 +7,25 @@
 //! Invariants: release builds are used; a measurement that the generator reports as invalid is marked, never dropped;
 //! the page is generated from the measurements and states the method.
 
+mod background;
 mod cluster;
-mod contest;
 mod mesh;
-mod others;
 mod peers;
 mod report;
 mod single;
 mod slices;
-mod trio;
+mod suite;
+mod three_servers;
 
 use crate::run;
 use anyhow::{Result, bail};
 use clap::Args;
-use contest::{Contest, Scenario, Sharing, Turn};
 use peers::Peer;
 use std::path::{Path, PathBuf};
+use suite::{Measurement, Scenario, Sharing, Suite};
 
 /// A measurement is repeated if other programs used more cores than this during it.
-const OTHERS_MAX: f64 = 0.3;
+const BACKGROUND_CORES_MAX: f64 = 0.3;
 /// The maximum number of attempts per measurement. The attempt with the least background load counts, and the page
 /// reports that load.
 const TRIES: u32 = 3;
@@ -60,40 +60,40 @@ pub(crate) struct Options {
 /// Builds the servers, runs the suite, and prints and writes the results. Returns true if Starling violated no delivery
 /// guarantee.
 pub(crate) fn command(options: &Options) -> Result<bool> {
-    let contest = if options.cluster { &cluster::CONTEST } else { &single::CONTEST };
+    let suite = if options.cluster { &cluster::SUITE } else { &single::SUITE };
     let scenarios: Vec<_> =
-        contest.scenarios.iter().filter(|one| is_wanted(&format!("{}:", one.name), &options.scenario)).collect();
+        suite.scenarios.iter().filter(|one| is_wanted(&format!("{}:", one.name), &options.scenario)).collect();
     let takes_part = |peer: &&Peer| scenarios.iter().any(|scenario| scenario.is_for(peer));
-    let wanted = contest.peers.iter().filter(|peer| is_wanted(peer.name, &options.peer));
+    let wanted = suite.peers.iter().filter(|peer| is_wanted(peer.name, &options.peer));
     let peers: Vec<&'static Peer> = wanted.filter(takes_part).collect();
     if peers.is_empty() || options.rounds == 0 {
         bail!("nothing to measure");
     }
     let tries = if options.once { 1 } else { TRIES };
     let binaries = peers::prepare(&peers, options.binaries.as_deref())?;
-    let mut turns = Vec::new();
+    let mut measurements = Vec::new();
     for round in 1..=options.rounds {
         for scenario in scenarios.iter().filter(|scenario| round == 1 || scenario.sharing != Sharing::Together) {
             let peers: Vec<&'static Peer> = peers.iter().copied().filter(|peer| scenario.is_for(peer)).collect();
-            for heat in peers.chunks(if scenario.sharing == Sharing::Alone { 1 } else { peers.len().max(1) }) {
-                let names: Vec<&str> = heat.iter().map(|peer| peer.name).collect();
+            for group in peers.chunks(if scenario.sharing == Sharing::Alone { 1 } else { peers.len().max(1) }) {
+                let names: Vec<&str> = group.iter().map(|peer| peer.name).collect();
                 println!("--- round {round} of {}: {}, {}", options.rounds, scenario.name, names.join(" and "));
-                turns.extend(quiet_heat(contest, scenario, heat, &binaries, tries)?);
+                measurements.extend(measure_when_quiet(suite, scenario, group, &binaries, tries)?);
             }
         }
     }
-    let tables = report::tables(contest, &turns)?;
+    let tables = report::tables(suite, &measurements)?;
     tables.iter().for_each(|(_, table)| println!("\n{table}"));
     if !options.dry_run && options.peer.is_empty() {
-        let file = run::root().join(contest.file);
+        let file = run::root().join(suite.file);
         let old = std::fs::read_to_string(&file).unwrap_or_default();
-        std::fs::write(file, report::page(contest, &tables, &old))?;
-        println!("written to {}", contest.file);
+        std::fs::write(file, report::page(suite, &tables, &old))?;
+        println!("written to {}", suite.file);
     }
-    let broken: Vec<&Turn> = turns.iter().filter(|turn| turn.is_broken).collect();
-    broken
-        .iter()
-        .for_each(|turn| println!("{}, {}: a delivery guarantee was violated; see above", turn.scenario, turn.peer));
+    let broken: Vec<&Measurement> = measurements.iter().filter(|measurement| measurement.violates_guarantee).collect();
+    broken.iter().for_each(|measurement| {
+        println!("{}, {}: a delivery guarantee was violated; see above", measurement.scenario, measurement.peer)
+    });
     Ok(broken.is_empty())
 }
 
@@ -103,24 +103,26 @@ fn is_wanted(name: &str, parts: &[String]) -> bool {
 }
 
 /// Measures the peers, and repeats that up to `tries` times in all while other programs load the machine.
-fn quiet_heat(
-    contest: &Contest,
+fn measure_when_quiet(
+    suite: &Suite,
     scenario: &'static Scenario,
     peers: &[&'static Peer],
     binaries: &Path,
     tries: u32,
-) -> Result<Vec<Turn>> {
-    let others = |turns: &[Turn]| turns.iter().map(|turn| turn.others_cores).fold(0.0, f64::max);
-    let mut turns = contest::heat(contest, scenario, peers, binaries)?;
+) -> Result<Vec<Measurement>> {
+    let others = |measurements: &[Measurement]| {
+        measurements.iter().map(|measurement| measurement.background_cores).fold(0.0, f64::max)
+    };
+    let mut measurements = suite::measure(suite, scenario, peers, binaries)?;
     for _ in 1..tries {
-        if others(&turns) <= OTHERS_MAX {
+        if others(&measurements) <= BACKGROUND_CORES_MAX {
             break;
         }
-        println!("other programs used {:.2} cores; measuring again", others(&turns));
-        let again = contest::heat(contest, scenario, peers, binaries)?;
-        if others(&again) < others(&turns) {
-            turns = again;
+        println!("other programs used {:.2} cores; measuring again", others(&measurements));
+        let again = suite::measure(suite, scenario, peers, binaries)?;
+        if others(&again) < others(&measurements) {
+            measurements = again;
         }
     }
-    Ok(turns)
+    Ok(measurements)
 }

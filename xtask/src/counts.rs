@@ -85,13 +85,13 @@ pub(crate) fn libtest(output: &str) -> Result<Count> {
 
 /// Parses the summary of Node's test runner: `ℹ pass 12` and `ℹ fail 0`, or `# pass 12` in TAP format.
 pub(crate) fn node(output: &str) -> Result<Count> {
-    let figure = |name: &str| -> Result<u64> {
+    let value = |name: &str| -> Result<u64> {
         let words = |line: &str| line.split_whitespace().map(str::to_owned).collect::<Vec<_>>();
         let found = output.lines().rev().map(words).find(|words| words.len() == 3 && words[1] == name);
         number(&found.with_context(|| format!("node printed no `{name}` count"))?[2])
     };
-    let failed = figure("fail")? + figure("cancelled")?;
-    something_ran(Count::of(figure("pass")?, failed), "node")
+    let failed = value("fail")? + value("cancelled")?;
+    something_ran(Count::of(value("pass")?, failed), "node")
 }
 
 /// The files in which Node's own runner saw a test fail, each once, from lines like `test at rooms.test.mjs:12:3`.
@@ -106,9 +106,9 @@ pub(crate) fn unittest(output: &str) -> Result<Count> {
     let ran = output.lines().rev().find_map(|line| line.strip_prefix("Ran "));
     let ran = number(ran.and_then(|tail| tail.split(' ').next()).context("unittest printed no summary")?)?;
     let verdict = output.lines().rev().find(|line| line.starts_with("OK") || line.starts_with("FAILED"));
-    let figures = verdict.context("unittest printed no verdict")?.split(['(', ',', ')']);
+    let parts = verdict.context("unittest printed no verdict")?.split(['(', ',', ')']);
     let mut not_passed = (0, 0);
-    for (name, n) in figures.filter_map(|part| part.trim().split_once('=')) {
+    for (name, n) in parts.filter_map(|part| part.trim().split_once('=')) {
         match name {
             "failures" | "errors" => not_passed.0 += number(n)?,
             _ => not_passed.1 += number(n)?,
@@ -160,7 +160,7 @@ mod tests {
     }
 
     #[test]
-    fn node_figures_are_read_in_both_of_its_formats() {
+    fn node_counts_are_read_in_both_formats() {
         let spec = "✔ a thing (3ms)\nℹ tests 4\nℹ pass 3\nℹ fail 1\nℹ cancelled 0\n";
         assert_eq!(node(spec).unwrap(), Count::of(3, 1));
         assert_eq!(node(&spec.replace('ℹ', "#")).unwrap(), Count::of(3, 1));

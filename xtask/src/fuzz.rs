@@ -122,7 +122,7 @@ fn fuzz(target: String, seconds: u32) -> Result<Outcome> {
     fuzzer.arg(format!("-max_total_time={seconds}")).args(["-print_final_stats=1", "-verbosity=0"]);
     let finished = run::tee(&mut fuzzer)?;
     let (executions, per_second) =
-        (figure(&finished.output, "number_of_executed_units"), figure(&finished.output, "average_exec_per_sec"));
+        (statistic(&finished.output, "number_of_executed_units"), statistic(&finished.output, "average_exec_per_sec"));
     if finished.success && executions.is_none() {
         bail!("the fuzzer of `{target}` exited without printing statistics");
     }
@@ -148,7 +148,7 @@ fn edges(output: &str) -> Option<(u64, u64)> {
 }
 
 /// The value in the last line of the form `stat::NAME: 123`.
-fn figure(output: &str, name: &str) -> Option<u64> {
+fn statistic(output: &str, name: &str) -> Option<u64> {
     let mut values = output.lines().rev().filter_map(|line| line.strip_prefix("stat::")?.strip_prefix(name));
     values.find_map(|rest| rest.strip_prefix(':')?.trim().parse().ok())
 }
@@ -168,15 +168,15 @@ mod tests {
     const OUTPUT: &str = "stat::number_of_executed_units: 4899230\nstat::average_exec_per_sec:     544358\n";
 
     #[test]
-    fn figures_are_read_from_what_the_fuzzer_prints() {
-        assert_eq!(figure(OUTPUT, "number_of_executed_units"), Some(4_899_230));
-        assert_eq!(figure(OUTPUT, "average_exec_per_sec"), Some(544_358));
-        assert_eq!(figure(OUTPUT, "average_exec"), None);
-        assert_eq!(figure("panicked", "number_of_executed_units"), None);
+    fn statistics_are_read_from_the_fuzzer_output() {
+        assert_eq!(statistic(OUTPUT, "number_of_executed_units"), Some(4_899_230));
+        assert_eq!(statistic(OUTPUT, "average_exec_per_sec"), Some(544_358));
+        assert_eq!(statistic(OUTPUT, "average_exec"), None);
+        assert_eq!(statistic("panicked", "number_of_executed_units"), None);
     }
 
     #[test]
-    fn coverage_is_read_from_what_the_fuzzer_says_of_its_corpus() {
+    fn coverage_is_read_from_the_fuzzer_output() {
         let output = "INFO: Loaded 1 modules   (1149 inline 8-bit counters): 1149 [0x5, 0x6),\n\
             #3\tINITED cov: 17 ft: 20\n#370\tDONE   cov: 344 ft: 1276 corp: 366/27Kb\n";
         assert_eq!(edges(output), Some((344, 1149)));
@@ -205,7 +205,7 @@ mod tests {
     }
 
     #[test]
-    fn a_crash_is_said_in_the_line_of_its_target() {
+    fn a_crash_is_reported_in_the_line_of_its_target() {
         let outcome = Outcome { target: "sid".into(), executions: None, per_second: None, edges: None, crashed: true };
         assert!(line(&outcome).contains("? executions") && line(&outcome).contains("CRASHED"));
     }

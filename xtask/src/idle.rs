@@ -150,7 +150,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn resident_memory_is_found_among_the_others() {
+    fn resident_memory_is_parsed_from_the_process_status() {
         assert_eq!(resident("VmHWM:\t  20 kB\nVmRSS:\t   12345 kB\nRssAnon:\t 1 kB\n"), Some(12_345));
         assert_eq!(resident("Name:\tx\n"), None);
     }

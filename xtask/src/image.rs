@@ -84,7 +84,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_not_an_executable_or_is_cut_short_is_not_static() {
+    fn a_script_or_a_truncated_file_is_not_static() {
         assert!(!is_static(b"#!/bin/sh\n"));
         assert!(!is_static(&elf(1)[..0x40]));
     }

@@ -27,7 +27,7 @@ pub(crate) fn everything() -> Result<()> {
         valgrind(),
         balancers(),
         redis(),
-        name_spaces(),
+        localset_tools(),
         prometheus().map(drop),
         languages(),
         python().map(drop),
@@ -94,7 +94,7 @@ pub(crate) fn openssl() -> Result<()> {
 
 /// nginx and HAProxy, which the load balancer suite runs in front of the nodes.
 pub(crate) fn balancers() -> Result<()> {
-    let missing: Vec<&str> = ["nginx", "haproxy"].into_iter().filter(|name| daemon(name).is_none()).collect();
+    let missing: Vec<&str> = ["nginx", "haproxy"].into_iter().filter(|name| find_program(name).is_none()).collect();
     if missing.is_empty() { Ok(()) } else { apt(&missing) }
 }
 
@@ -109,10 +109,10 @@ pub(crate) fn valgrind() -> Result<()> {
 }
 
 /// The tools that localset needs to build its image and its network namespaces.
-pub(crate) fn name_spaces() -> Result<()> {
+pub(crate) fn localset_tools() -> Result<()> {
     let packages = [("buildah", "buildah"), ("nft", "nftables"), ("ip", "iproute2")];
     let missing: Vec<&str> =
-        packages.iter().filter(|(name, _)| daemon(name).is_none()).map(|(_, package)| *package).collect();
+        packages.iter().filter(|(name, _)| find_program(name).is_none()).map(|(_, package)| *package).collect();
     if missing.is_empty() { Ok(()) } else { apt(&missing) }
 }
 
@@ -123,10 +123,10 @@ pub(crate) fn redis() -> Result<()> {
 
 /// The nats-server that Starling is measured against.
 pub(crate) fn nats() -> Result<PathBuf> {
-    if daemon("nats-server").is_none() {
+    if find_program("nats-server").is_none() {
         apt(&["nats-server"])?;
     }
-    daemon("nats-server").context("no nats-server found: install one")
+    find_program("nats-server").context("no nats-server found: install one")
 }
 
 /// Prometheus and `promtool`, which check the alerts and the dashboard.
@@ -207,7 +207,7 @@ pub(crate) fn kubectl() -> Result<PathBuf> {
 }
 
 /// Finds a program on the search path or in `/usr/sbin`.
-fn daemon(name: &str) -> Option<PathBuf> {
+fn find_program(name: &str) -> Option<PathBuf> {
     run::which(&[name]).or_else(|| Some(Path::new("/usr/sbin").join(name)).filter(|file| file.is_file()))
 }
 

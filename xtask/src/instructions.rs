@@ -95,7 +95,7 @@ pub(crate) struct Options {
 
 /// The stored instruction counts.
 #[derive(Debug, Default, PartialEq, Serialize, Deserialize)]
-struct Figures {
+struct Baseline {
     /// The compiler version and the architecture for which the counts are valid.
     toolchain: String,
     /// Instructions per call, by case.
@@ -103,7 +103,7 @@ struct Figures {
 }
 
 /// The `instructions` step of `cargo xtask test`: checks every case against the baseline.
-pub(crate) fn hold() -> Result<Count> {
+pub(crate) fn check() -> Result<Count> {
     let failed = if command(&Options { write: false, only: String::new() })? { 0 } else { 1 };
     Ok(Count::of(CASES.len() as u64 - failed, failed))
 }
@@ -116,9 +116,9 @@ pub(crate) fn command(options: &Options) -> Result<bool> {
         bail!("no case matches; the cases are: {}", CASES.map(|case| case.what).join(", "));
     }
     let path = run::root().join(FILE);
-    let mut known: Figures = match std::fs::read_to_string(&path) {
+    let mut known: Baseline = match std::fs::read_to_string(&path) {
         Ok(text) => toml::from_str(&text).with_context(|| format!("cannot parse {FILE}"))?,
-        Err(_) => Figures::default(),
+        Err(_) => Baseline::default(),
     };
     let toolchain = toolchain()?;
     let comparable = known.toolchain == toolchain;
@@ -134,7 +134,7 @@ pub(crate) fn command(options: &Options) -> Result<bool> {
         let program = programs.get(&(case.package.to_owned(), case.kind.to_owned()));
         let now = count(case, program.with_context(|| format!("cargo built no tests of {}", case.package))?)?;
         let before = known.instructions.get(case.what).copied();
-        let (verdict, good) = judge(before, now);
+        let (verdict, good) = compare(before, now);
         println!("{:<38} {now:>10} {verdict}", case.what);
         held &= good || !comparable;
         if options.write {
@@ -166,7 +166,7 @@ pub(crate) fn time() -> Result<bool> {
 }
 
 /// Describes a count relative to its baseline, and returns whether it is within the tolerance.
-fn judge(before: Option<u64>, now: u64) -> (String, bool) {
+fn compare(before: Option<u64>, now: u64) -> (String, bool) {
     let Some(before) = before else { return ("no baseline yet: store one with --write".to_owned(), true) };
     let change = now as f64 / before.max(1) as f64 - 1.0;
     let good = now as f64 <= before as f64 * (1.0 + TOLERANCE);
@@ -235,9 +235,9 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_tenth_more_is_borne_and_anything_beyond_is_not() {
-        assert!(judge(Some(1000), 1100).1 && judge(Some(1000), 500).1);
-        assert!(!judge(Some(1000), 1101).1);
+    fn ten_percent_more_passes_and_anything_beyond_fails() {
+        assert!(compare(Some(1000), 1100).1 && compare(Some(1000), 500).1);
+        assert!(!compare(Some(1000), 1101).1);
     }
 
     #[test]
@@ -247,11 +247,11 @@ mod tests {
     }
 
     #[test]
-    fn every_figure_is_of_a_case() {
+    fn every_baseline_entry_belongs_to_a_case() {
         let text = std::fs::read_to_string(run::root().join(FILE)).unwrap();
-        let figures: Figures = toml::from_str(&text).unwrap();
-        for (what, figure) in &figures.instructions {
-            assert!(*figure > 0 && CASES.iter().any(|case| case.what == what), "{what}");
+        let baseline: Baseline = toml::from_str(&text).unwrap();
+        for (what, count) in &baseline.instructions {
+            assert!(*count > 0 && CASES.iter().any(|case| case.what == what), "{what}");
         }
     }
 }

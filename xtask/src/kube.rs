@@ -42,21 +42,21 @@ pub(crate) fn run() -> Result<Count> {
     }
     let metrics = std::fs::read_to_string(run::root().join("docs/reference/metrics.md"))?;
     let rendered: Vec<Vec<Value>> = files.iter().map(|file| objects(file)).collect::<Result<_>>()?;
-    let paths = pod::answers(rendered.iter().flat_map(|objects| lint::asked(objects)).collect())?;
+    let paths = pod::served_paths(rendered.iter().flat_map(|objects| lint::probe_paths(objects)).collect())?;
     let mut findings = 0;
-    let mut judge = |name: &str, objects: &[Value]| {
+    let mut check_objects = |name: &str, objects: &[Value]| {
         for finding in lint::check(objects, env!("CARGO_PKG_VERSION"), &metrics, &paths) {
             println!("{name}: {finding}");
             findings += 1;
         }
     };
     for (name, objects) in APPLIED.iter().zip(&rendered) {
-        judge(name, objects);
+        check_objects(name, objects);
         pod::starts(objects, &folder.join("pod")).with_context(|| format!("a pod of {name} would not start"))?;
     }
     // The samples refer to the base's objects, so they are checked together with the base.
     let beside = samples.iter().map(|file| objects(file)).chain(rendered.into_iter().take(1).map(Ok));
-    judge("samples", &beside.collect::<Result<Vec<_>>>()?.concat());
+    check_objects("samples", &beside.collect::<Result<Vec<_>>>()?.concat());
     if findings > 0 {
         bail!("{findings} findings in the rendered manifests");
     }

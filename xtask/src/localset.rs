@@ -67,7 +67,7 @@ fn prepare(options: &Options) -> Result<Option<Command>> {
     }
     let program = run::target().join(if release { "release" } else { "debug" }).join("localset");
     if install::is_root() {
-        install::name_spaces()?;
+        install::localset_tools()?;
     }
     if run::command(&program).arg("check").status()?.code() == Some(EXIT_SKIPPED) {
         return Ok(None);

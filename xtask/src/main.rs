@@ -15,13 +15,13 @@ mod docs;
 mod fuzz;
 mod idle;
 mod image;
+mod inject;
 mod install;
 mod instructions;
 mod kube;
 mod localset;
 mod model;
 mod notices;
-mod plant;
 mod run;
 mod server;
 mod sim;
@@ -83,7 +83,7 @@ enum Command {
     /// Simulate parts of the cluster in virtual time, with more nodes and faults than real processes allow.
     Sim(sim::Options),
     /// Inject the bugs of node/bugs into a copy of the tree, one at a time; the test that each names must fail.
-    Plant(plant::Options),
+    Plant(inject::Options),
     /// Kill a node during a burst of publishes and restart it; checks for lost acked messages and for gap reports.
     KillStore(store::Kill),
     /// Test bit flips, truncated and missing files, and full or failing disks; the node must recover and serve no wrong
@@ -125,7 +125,7 @@ fn main() -> ExitCode {
         Command::Localset(options) => localset::command(&options),
         Command::Model(options) => model::command(&options),
         Command::Sim(options) => sim::command(&options),
-        Command::Plant(options) => plant::command(&options),
+        Command::Plant(options) => inject::command(&options),
         Command::KillStore(options) => store::kill(&options),
         Command::DamageStore(options) => store::damage(&options),
         Command::StoreBurst(options) => store::burst(&options),

@@ -94,7 +94,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_linked_in_is_named_with_its_text_and_what_only_tests_is_not() {
+    fn linked_crates_are_listed_with_their_licence_and_test_dependencies_are_not() {
         let notices = of_server("x86_64-unknown-linux-gnu").unwrap();
         let is_named = |name: &str| notices.lines().any(|line| line.starts_with(&format!("{name} ")));
         assert!(is_named("sled") && is_named("foca") && !is_named("proptest"));

@@ -42,9 +42,9 @@ pub(crate) fn cargo(arguments: &[&str]) -> Command {
 
 /// Runs a child to completion with inherited output. If it fails, the error names the command.
 pub(crate) fn check(command: &mut Command) -> Result<()> {
-    let status = command.status().with_context(|| format!("cannot start {}", shown(command)))?;
+    let status = command.status().with_context(|| format!("cannot start {}", command_line(command)))?;
     if !status.success() {
-        bail!("{} ended with {status}", shown(command));
+        bail!("{} ended with {status}", command_line(command));
     }
     Ok(())
 }
@@ -59,7 +59,7 @@ pub(crate) struct Finished {
 pub(crate) fn tee(command: &mut Command) -> Result<Finished> {
     let (reader, writer) = std::io::pipe().context("cannot create a pipe")?;
     command.stdout(writer.try_clone().context("cannot copy a pipe")?).stderr(writer);
-    let mut child = command.spawn().with_context(|| format!("cannot start {}", shown(command)))?;
+    let mut child = command.spawn().with_context(|| format!("cannot start {}", command_line(command)))?;
     // `command` holds the pipe's write ends. Drop them, or the reader would never see end-of-file.
     command.stdout(Stdio::null()).stderr(Stdio::null());
     let mut output = String::new();
@@ -78,11 +78,12 @@ pub(crate) fn tee(command: &mut Command) -> Result<Finished> {
 /// Standard output of a child that must succeed.
 pub(crate) fn output(command: &mut Command) -> Result<String> {
     let output =
-        command.stderr(Stdio::inherit()).output().with_context(|| format!("cannot start {}", shown(command)))?;
+        command.stderr(Stdio::inherit()).output().with_context(|| format!("cannot start {}", command_line(command)))?;
     if !output.status.success() {
-        bail!("{} ended with {}", shown(command), output.status);
+        bail!("{} ended with {}", command_line(command), output.status);
     }
-    String::from_utf8(output.stdout).with_context(|| format!("{} printed bytes that are not UTF-8", shown(command)))
+    String::from_utf8(output.stdout)
+        .with_context(|| format!("{} printed bytes that are not UTF-8", command_line(command)))
 }
 
 /// Builds `starling` and `loadtest` in release mode. Both are always built: building one alone changes the features of
@@ -122,7 +123,7 @@ pub(crate) fn which(names: &[&str]) -> Option<PathBuf> {
 }
 
 /// The command line as text.
-fn shown(command: &Command) -> String {
+fn command_line(command: &Command) -> String {
     let words = std::iter::once(command.get_program()).chain(command.get_args());
     words.map(|word| word.to_string_lossy().into_owned()).collect::<Vec<_>>().join(" ")
 }

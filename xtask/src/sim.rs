@@ -9,13 +9,13 @@
 
 mod slot;
 
-use crate::plant::{self, Copy};
+use crate::inject::{self, TreeCopy};
 use crate::run;
 use anyhow::Result;
 use clap::{Args, Subcommand};
 
 /// The test that runs the membership scenarios.
-const STORIES: &str = "membership::tests::command::stories";
+const SCENARIOS: &str = "membership::tests::command::stories";
 
 /// The simulator to run; the default is `slot`.
 #[derive(Args)]
@@ -77,7 +77,9 @@ pub(crate) fn command(options: &Options) -> Result<bool> {
     let Some(kind) = &options.kind else { return slot::command(&options.slot) };
     match kind {
         Kind::Slot(slot) => slot::command(slot),
-        Kind::Members(members) if members.bugs => plant::hunt("mesh/bugs", "", |copy, _| stories(copy, members.seeds)),
+        Kind::Members(members) if members.bugs => {
+            inject::check_bugs("mesh/bugs", "", |copy, _| run_scenarios(copy, members.seeds))
+        }
         Kind::Members(members) => {
             let mut arguments =
                 vec![("SIM_FIRST", members.first.to_string()), ("SIM_SEEDS", members.seeds.to_string())];
@@ -94,7 +96,7 @@ pub(crate) fn command(options: &Options) -> Result<bool> {
                 return Ok(held);
             }
             arguments.push(("SIM_STORY", members.story.clone()));
-            simulate("--lib", STORIES, &arguments)
+            simulate("--lib", SCENARIOS, &arguments)
         }
         Kind::Interest(interest) => {
             let arguments = [("SIM_NODES", interest.nodes.to_string()), ("SIM_ROOMS", interest.rooms.to_string())];
@@ -112,10 +114,10 @@ fn simulate(target: &str, test: &str, arguments: &[(&str, String)]) -> Result<bo
 }
 
 /// Runs every membership scenario in a copy of the tree. Returns a description if one fails.
-fn stories(copy: &Copy, seeds: u64) -> Result<Option<String>> {
+fn run_scenarios(copy: &TreeCopy, seeds: u64) -> Result<Option<String>> {
     let build = ["test", "--release", "--locked", "-p", "mesh", "--lib"];
     run::check(&mut copy.cargo(&[&build[..], &["--no-run"]].concat()))?;
-    let mut cargo = copy.cargo(&[&build[..], &["--", "--ignored", "--exact", "--nocapture", STORIES]].concat());
-    let told = run::tee(cargo.env("SIM_SEEDS", seeds.to_string()))?;
-    Ok((!told.success).then(|| "a scenario failed".to_owned()))
+    let mut cargo = copy.cargo(&[&build[..], &["--", "--ignored", "--exact", "--nocapture", SCENARIOS]].concat());
+    let finished = run::tee(cargo.env("SIM_SEEDS", seeds.to_string()))?;
+    Ok((!finished.success).then(|| "a scenario failed".to_owned()))
 }

@@ -15,42 +15,42 @@ use std::process::Command;
 /// A step: its name on the command line, a description of what it checks, and its function.
 struct Step {
     name: &'static str,
-    shows: &'static str,
+    description: &'static str,
     run: fn() -> Result<Count>,
 }
 
 const STEPS: [Step; 19] = [
-    Step { name: "install", shows: "what is missing is installed", run: installed },
-    Step { name: "fmt", shows: "the sources are formatted", run: fmt },
-    Step { name: "clippy", shows: "no lint warns", run: clippy },
-    Step { name: "eslint", shows: "JavaScript passes ESLint's recommended rules", run: lint::eslint },
-    Step { name: "ruff", shows: "Python passes Ruff's default rules", run: lint::ruff },
-    Step { name: "fuzz-check", shows: "the fuzz targets compile, which no other step does", run: fuzz::compiles },
-    Step { name: "tidy", shows: "the repository conventions hold", run: tidied },
-    Step { name: "deny", shows: "licences, sources and bans of the dependency tree", run: deny },
-    Step { name: "nextest", shows: "unit and integration tests of all crates", run: nextest },
+    Step { name: "install", description: "what is missing is installed", run: installed },
+    Step { name: "fmt", description: "the sources are formatted", run: fmt },
+    Step { name: "clippy", description: "no lint warns", run: clippy },
+    Step { name: "eslint", description: "JavaScript passes ESLint's recommended rules", run: lint::eslint },
+    Step { name: "ruff", description: "Python passes Ruff's default rules", run: lint::ruff },
+    Step { name: "fuzz-check", description: "the fuzz targets compile, which no other step does", run: fuzz::compiles },
+    Step { name: "tidy", description: "the repository conventions hold", run: tidied },
+    Step { name: "deny", description: "licences, sources and bans of the dependency tree", run: deny },
+    Step { name: "nextest", description: "unit and integration tests of all crates", run: nextest },
     Step {
         name: "instructions",
-        shows: "no hot function is 10 % above its instruction baseline",
-        run: instructions::hold,
+        description: "no hot function is 10 % above its instruction baseline",
+        run: instructions::check,
     },
-    Step { name: "doctest", shows: "examples in the documentation of the code", run: doctest },
-    Step { name: "build", shows: "the binaries that the next steps start", run: build },
-    Step { name: "e2e-js", shows: "the official JavaScript client on one and on three processes", run: e2e_js },
-    Step { name: "client", shows: "the client package loses no room messages, also in React", run: client },
-    Step { name: "e2e-python", shows: "python-socketio on one and on three processes", run: e2e_python },
+    Step { name: "doctest", description: "examples in the documentation of the code", run: doctest },
+    Step { name: "build", description: "the binaries that the next steps start", run: build },
+    Step { name: "e2e-js", description: "the official JavaScript client on one and on three processes", run: e2e_js },
+    Step { name: "client", description: "the client package loses no room messages, also in React", run: client },
+    Step { name: "e2e-python", description: "python-socketio on one and on three processes", run: e2e_python },
     Step {
         name: "chaos",
-        shows: "real nodes form a cluster, scale and are killed; all clients see one order, and nothing is lost",
+        description: "real nodes form a cluster, scale and are killed; all clients see one order, and nothing is lost",
         run: chaos::short,
     },
     Step {
         name: "browser",
-        shows: "the chat page, the demo, the Admin UI and a report in a headless browser",
+        description: "the chat page, the demo, the Admin UI and a report in a headless browser",
         run: browser,
     },
-    Step { name: "docs", shows: "the commands in README.md and docs/ succeed", run: docs::run },
-    Step { name: "k8s", shows: "the manifests render, validate, agree with each other, and run", run: kube::run },
+    Step { name: "docs", description: "the commands in README.md and docs/ succeed", run: docs::run },
+    Step { name: "k8s", description: "the manifests render, validate, agree with each other, and run", run: kube::run },
 ];
 
 /// The suites that need a browser.
@@ -60,7 +60,7 @@ const BROWSER: [&str; 5] =
 /// Runs all steps, or those named; true when none failed.
 pub(crate) fn test(only: &[String], list: bool) -> Result<bool> {
     if list {
-        STEPS.iter().for_each(|step| println!("{:<12} {}", step.name, step.shows));
+        STEPS.iter().for_each(|step| println!("{:<12} {}", step.name, step.description));
         return Ok(true);
     }
     if let Some(unknown) = only.iter().find(|name| STEPS.iter().all(|step| step.name != **name)) {
@@ -84,7 +84,7 @@ pub(crate) fn test(only: &[String], list: bool) -> Result<bool> {
 fn run_all<'a>(steps: impl Iterator<Item = &'a Step>) -> (Count, Option<(&'a str, anyhow::Error)>) {
     let mut total = Count::default();
     for step in steps {
-        println!("\n=== {}: {}", step.name, step.shows);
+        println!("\n=== {}: {}", step.name, step.description);
         let start = clock::now();
         let outcome = (step.run)();
         let seconds = start.elapsed().as_secs_f64();
@@ -248,7 +248,7 @@ mod tests {
     use super::*;
 
     fn step(name: &'static str, run: fn() -> Result<Count>) -> Step {
-        Step { name, shows: "something", run }
+        Step { name, description: "something", run }
     }
 
     #[test]

@@ -57,7 +57,7 @@ const OVERLOAD: [(&str, &str); 9] = [
     ("seconds to recover", "/recovered_s"),
 ];
 /// The server's `limits.memory_bytes` in the overload trial, which `loadtest overload` expects.
-const CEILING: &str = "512MiB";
+const MEMORY_LIMIT: &str = "512MiB";
 
 /// Options common to the trials.
 #[derive(Args)]
@@ -93,7 +93,7 @@ pub(crate) fn overload(options: &Options) -> Result<bool> {
     command("overload", &OVERLOAD, options)
 }
 
-fn command(trial: &str, figures: &[(&str, &str)], options: &Options) -> Result<bool> {
+fn command(trial: &str, results: &[(&str, &str)], options: &Options) -> Result<bool> {
     if run::which(&["taskset"]).is_none() {
         bail!("`taskset` is needed to give server and generator a core each (Debian: util-linux)");
     }
@@ -104,8 +104,8 @@ fn command(trial: &str, figures: &[(&str, &str)], options: &Options) -> Result<b
         reports.push(report);
         held += u32::from(holds);
     }
-    for (name, place) in figures {
-        println!("{name:<31} {}", spread(&reports, place));
+    for (name, pointer) in results {
+        println!("{name:<31} {}", spread(&reports, pointer));
     }
     println!("at commit {}, {}", run::commit()?, run::machine()?);
     let queue = options.queue_bytes.iter().map(|bytes| format!(" --queue-bytes {bytes}")).collect::<String>();
@@ -118,16 +118,16 @@ fn command(trial: &str, figures: &[(&str, &str)], options: &Options) -> Result<b
 /// Runs one round. Returns its report and whether it passed.
 fn round(trial: &str, options: &Options) -> Result<(Value, bool)> {
     let data = run::target().join("trial");
-    let patient = |bytes: &String| {
+    let with_long_timeouts = |bytes: &String| {
         vec![
             ("STARLING_LIMITS__QUEUE_BYTES", bytes.clone()),
             ("STARLING_LIMITS__LAG_TIMEOUT", "10m".to_owned()),
             ("STARLING_SOCKETIO__PING_TIMEOUT", "2m".to_owned()),
         ]
     };
-    let mut settings = options.queue_bytes.as_ref().map_or_else(Vec::new, patient);
+    let mut settings = options.queue_bytes.as_ref().map_or_else(Vec::new, with_long_timeouts);
     if trial == "overload" {
-        settings.push(("STARLING_LIMITS__MEMORY_BYTES", CEILING.to_owned()));
+        settings.push(("STARLING_LIMITS__MEMORY_BYTES", MEMORY_LIMIT.to_owned()));
     }
     let server = Server::starling(SERVER_CORE, settings, &data)?;
     let mut load = run::command("taskset");
@@ -143,8 +143,8 @@ fn round(trial: &str, options: &Options) -> Result<(Value, bool)> {
 }
 
 /// Formats the median, minimum and maximum of one result over all reports.
-fn spread(reports: &[Value], place: &str) -> String {
-    let mut values: Vec<f64> = reports.iter().filter_map(|report| report.pointer(place)?.as_f64()).collect();
+fn spread(reports: &[Value], pointer: &str) -> String {
+    let mut values: Vec<f64> = reports.iter().filter_map(|report| report.pointer(pointer)?.as_f64()).collect();
     values.sort_by(f64::total_cmp);
     match (values.first(), values.get(values.len() / 2), values.last()) {
         (Some(least), Some(middle), Some(most)) => format!("{middle:>10.2}  ({least:.2} to {most:.2})"),
@@ -157,7 +157,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_figure_is_shown_with_its_spread() {
+    fn a_result_is_shown_with_its_range() {
         let reports: Vec<Value> = ["3", "1", "2.5"]
             .map(|value| serde_json::from_str(&format!(r#"{{"join":{{"p50_ms":{value}}}}}"#)).unwrap())
             .into();

@@ -14,14 +14,14 @@ use super::{
     Anomaly, Verdict,
     index::{Index, split},
 };
-use crate::record::{Item, Place};
+use crate::record::{Item, Position};
 
 /// A join reply: the room's position, the requested `since`, the `recovered` flag, and the missed messages.
-pub(super) type Answer<'a> = (&'a Place, Option<&'a Place>, Option<bool>, &'a [Item]);
+pub(super) type JoinReply<'a> = (&'a Position, Option<&'a Position>, Option<bool>, &'a [Item]);
 
 /// A range of offsets in one epoch from which the session must miss no message.
 #[derive(Debug)]
-struct Stay<'a> {
+struct Span<'a> {
     epoch: &'a str,
     /// The start offset, exclusive.
     from: u64,
@@ -38,12 +38,12 @@ pub(super) struct Member<'a> {
     /// The messages received on any connection.
     seen: HashSet<&'a str>,
     /// The messages received since the session joined on this connection, live or in a join reply.
-    here: HashSet<&'a str>,
+    seen_since_join: HashSet<&'a str>,
     /// For each epoch, the offset that the next live message must exceed.
     offsets: HashMap<&'a str, u64>,
     numbers: HashMap<&'a str, u64>,
-    ended: Vec<Stay<'a>>,
-    stay: Option<Stay<'a>>,
+    ended: Vec<Span<'a>>,
+    span: Option<Span<'a>>,
 }
 
 impl<'a> Member<'a> {
@@ -52,21 +52,21 @@ impl<'a> Member<'a> {
         index: &Index<'a>,
         who: &str,
         room: &'a str,
-        (at, since, recovered, items): Answer<'a>,
+        (at, since, recovered, items): JoinReply<'a>,
         verdict: &mut Verdict,
     ) {
         if !std::mem::replace(&mut self.is_joined, true) {
-            self.here.clear();
+            self.seen_since_join.clear();
             self.offsets.clear();
             self.numbers.clear();
         }
         let mut listed = HashSet::new();
         for item in items {
             if !listed.insert(&item.mid) {
-                verdict.find(Anomaly::Duplicate, room, format!("{who} got {} twice in one history", item.mid));
+                verdict.report(Anomaly::Duplicate, room, format!("{who} got {} twice in one history", item.mid));
             }
             self.seen.insert(&item.mid);
-            self.here.insert(&item.mid);
+            self.seen_since_join.insert(&item.mid);
         }
         let offset = self.offsets.entry(&at.epoch).or_default();
         *offset = at.offset.max(*offset);
@@ -75,10 +75,10 @@ impl<'a> Member<'a> {
                 verdict.counts.recovered += 1;
                 if since.epoch != at.epoch {
                     let text = format!("{who} got `recovered: true` across epochs, from {since:?} to {at:?}");
-                    verdict.find(Anomaly::Epoch, room, text);
+                    verdict.report(Anomaly::Epoch, room, text);
                 }
-                match &mut self.stay {
-                    Some(stay) if stay.epoch == at.epoch => stay.upto = stay.upto.max(at.offset),
+                match &mut self.span {
+                    Some(span) if span.epoch == at.epoch => span.upto = span.upto.max(at.offset),
                     _ => self.begin(&at.epoch, since.offset, at.offset),
                 }
             }
@@ -87,7 +87,7 @@ impl<'a> Member<'a> {
                 self.begin(&at.epoch, at.offset, at.offset);
             }
             (Some(since), None) => {
-                verdict.find(
+                verdict.report(
                     Anomaly::Gap,
                     room,
                     format!("{who} joined since {since:?} and the reply has no `recovered` flag"),
@@ -102,7 +102,7 @@ impl<'a> Member<'a> {
             .get(room)
             .is_some_and(|history| history.at.epoch == at.epoch && history.at.offset < at.offset)
         {
-            verdict.find(
+            verdict.report(
                 Anomaly::Epoch,
                 room,
                 format!("{who} joined at {at:?}, which is beyond the room's final position"),
@@ -119,81 +119,85 @@ impl<'a> Member<'a> {
         verdict: &mut Verdict,
     ) {
         verdict.counts.deliveries += 1;
-        match index.fates.get(mid) {
+        match index.outcomes.get(mid) {
             None => {
-                return verdict.find(
+                return verdict.report(
                     Anomaly::Phantom,
                     room,
                     format!("{who} received {mid}, which was never published"),
                 );
             }
-            Some(fate) if fate.room != room => {
-                return verdict.find(Anomaly::Phantom, room, format!("{who} received {mid} of {}", fate.room));
+            Some(outcome) if outcome.room != room => {
+                return verdict.report(Anomaly::Phantom, room, format!("{who} received {mid} of {}", outcome.room));
             }
-            Some(fate) if fate.acks.is_empty() && !fate.is_open => {
-                verdict.find(Anomaly::Phantom, room, format!("{who} received {mid}, which was refused"));
+            Some(outcome) if outcome.acks.is_empty() && !outcome.is_open => {
+                verdict.report(Anomaly::Phantom, room, format!("{who} received {mid}, which was refused"));
             }
             Some(_) => {}
         }
         if !self.is_joined {
-            verdict.find(Anomaly::Foreign, room, format!("{who} received {mid} and is not in the room"));
+            verdict.report(Anomaly::Foreign, room, format!("{who} received {mid} and is not in the room"));
         }
         self.seen.insert(mid);
-        if !self.here.insert(mid) {
-            return verdict.find(Anomaly::Duplicate, room, format!("{who} received {mid} again"));
+        if !self.seen_since_join.insert(mid) {
+            return verdict.report(Anomaly::Duplicate, room, format!("{who} received {mid} again"));
         }
         let (publisher, number) = split(mid);
         if self.numbers.insert(publisher, number).is_some_and(|before| before >= number) {
-            verdict.find(Anomaly::Reordered, room, format!("{who} received {mid} after a later one of its publisher"));
+            verdict.report(
+                Anomaly::Reordered,
+                room,
+                format!("{who} received {mid} after a later one of its publisher"),
+            );
         }
-        let Some(place) = index.place_of(mid) else { return };
-        let before = self.offsets.insert(&place.epoch, place.offset);
-        if before.is_some_and(|before| before >= place.offset) {
+        let Some(position) = index.position_of(mid) else { return };
+        let before = self.offsets.insert(&position.epoch, position.offset);
+        if before.is_some_and(|before| before >= position.offset) {
             let before = before.unwrap_or_default();
-            self.offsets.insert(&place.epoch, before);
-            verdict.find(Anomaly::Reordered, room, format!("{who} received {mid} at {place:?} after {before}"));
+            self.offsets.insert(&position.epoch, before);
+            verdict.report(Anomaly::Reordered, room, format!("{who} received {mid} at {position:?} after {before}"));
         }
-        if let Some(stay) = self.stay.as_mut().filter(|stay| stay.epoch == place.epoch) {
-            stay.upto = stay.upto.max(place.offset);
+        if let Some(span) = self.span.as_mut().filter(|span| span.epoch == position.epoch) {
+            span.upto = span.upto.max(position.offset);
         }
     }
 
     /// Handles a `room:gap` notice.
-    pub(super) fn told(&mut self, at: &'a Place, verdict: &mut Verdict) {
-        verdict.counts.gaps_told += 1;
+    pub(super) fn gap(&mut self, at: &'a Position, verdict: &mut Verdict) {
+        verdict.counts.gap_notices += 1;
         self.begin(&at.epoch, at.offset, at.offset);
     }
 
     /// Handles a disconnect. The current range continues if the session later recovers.
-    pub(super) fn leave(&mut self) {
+    pub(super) fn disconnected(&mut self) {
         self.is_joined = false;
     }
 
     /// Handles a permanent leave. No message after the last one received is required.
-    pub(super) fn go(&mut self) {
+    pub(super) fn left(&mut self) {
         (self.is_joined, self.has_left) = (false, true);
     }
 
     /// Handles the recovery of the session, which restores its membership of this room.
-    pub(super) fn go_on(&mut self) {
+    pub(super) fn recovered(&mut self) {
         self.is_joined = true;
     }
 
     fn begin(&mut self, epoch: &'a str, from: u64, upto: u64) {
-        self.ended.extend(self.stay.replace(Stay { epoch, from, upto }));
+        self.ended.extend(self.span.replace(Span { epoch, from, upto }));
     }
 
     /// Reports the missing messages at the end of the round.
     pub(super) fn finish(mut self, index: &Index<'a>, who: &str, room: &'a str, verdict: &mut Verdict) {
-        if !self.is_joined && !self.has_left && (self.stay.is_some() || !self.ended.is_empty()) {
-            verdict.find(Anomaly::Stuck, room, format!("{who} did not reconnect"));
+        if !self.is_joined && !self.has_left && (self.span.is_some() || !self.ended.is_empty()) {
+            verdict.report(Anomaly::Stuck, room, format!("{who} did not reconnect"));
         }
         let goes_on = self.is_joined;
-        for stay in std::mem::take(&mut self.ended) {
-            self.missing(index, who, room, (&stay, stay.upto), verdict);
+        for span in std::mem::take(&mut self.ended) {
+            self.missing(index, who, room, (&span, span.upto), verdict);
         }
-        if let Some(stay) = self.stay.take() {
-            self.missing(index, who, room, (&stay, if goes_on { u64::MAX } else { stay.upto }), verdict);
+        if let Some(span) = self.span.take() {
+            self.missing(index, who, room, (&span, if goes_on { u64::MAX } else { span.upto }), verdict);
         }
     }
 
@@ -202,13 +206,13 @@ impl<'a> Member<'a> {
         index: &Index<'a>,
         who: &str,
         room: &'a str,
-        (stay, end): (&Stay<'a>, u64),
+        (span, end): (&Span<'a>, u64),
         verdict: &mut Verdict,
     ) {
-        for (offset, mid) in index.after(room, stay.epoch, stay.from).take_while(|(offset, _)| *offset <= end) {
+        for (offset, mid) in index.after(room, span.epoch, span.from).take_while(|(offset, _)| *offset <= end) {
             if !self.seen.contains(mid) {
-                let anomaly = if offset < stay.upto { Anomaly::Gap } else { Anomaly::Lost };
-                verdict.find(anomaly, room, format!("{who} never saw {mid} at {offset} of {}", stay.epoch));
+                let anomaly = if offset < span.upto { Anomaly::Gap } else { Anomaly::Lost };
+                verdict.report(anomaly, room, format!("{who} never saw {mid} at {offset} of {}", span.epoch));
             }
         }
     }

@@ -1,7 +1,7 @@
 //! One synthetic run per anomaly, so that each check is shown to fail, and fault-free runs that must pass.
 
 use super::*;
-use crate::record::{Item, Place};
+use crate::record::{Item, Position};
 
 const ROOM: &str = "r";
 
@@ -12,8 +12,8 @@ struct Run {
     history: Vec<Item>,
 }
 
-fn place(epoch: &str, offset: u64) -> Place {
-    Place { epoch: epoch.to_owned(), offset }
+fn position(epoch: &str, offset: u64) -> Position {
+    Position { epoch: epoch.to_owned(), offset }
 }
 
 fn room() -> String {
@@ -21,33 +21,33 @@ fn room() -> String {
 }
 
 impl Run {
-    fn say(&mut self, who: &str, what: What) -> &mut Run {
+    fn record(&mut self, who: &str, what: Event) -> &mut Run {
         let t = self.entries.len() as u64;
         self.entries.push(Entry { t, who: who.to_owned(), what });
         self
     }
 
-    fn join(&mut self, who: &str, at: Place) -> &mut Run {
-        self.say(who, What::Joined { room: room(), at, since: None, recovered: None, items: Vec::new() })
+    fn join(&mut self, who: &str, at: Position) -> &mut Run {
+        self.record(who, Event::Joined { room: room(), at, since: None, recovered: None, items: Vec::new() })
     }
 
-    fn rejoin(&mut self, who: &str, since: Place, at: Place, recovered: bool, mids: &[(&str, u64)]) -> &mut Run {
-        let items = mids.iter().map(|(mid, offset)| Item { at: place(&at.epoch, *offset), mid: (*mid).to_owned() });
+    fn rejoin(&mut self, who: &str, since: Position, at: Position, recovered: bool, mids: &[(&str, u64)]) -> &mut Run {
+        let items = mids.iter().map(|(mid, offset)| Item { at: position(&at.epoch, *offset), mid: (*mid).to_owned() });
         let items = items.collect();
-        self.say(who, What::Joined { room: room(), at, since: Some(since), recovered: Some(recovered), items })
+        self.record(who, Event::Joined { room: room(), at, since: Some(since), recovered: Some(recovered), items })
     }
 
     fn publish(&mut self, mid: &str) -> &mut Run {
-        self.say("p", What::Publish { room: room(), mid: mid.to_owned() })
+        self.record("p", Event::Publish { room: room(), mid: mid.to_owned() })
     }
 
     /// Records a message as published, acked and stored in the history.
-    fn ack(&mut self, mid: &str, at: Place) -> &mut Run {
-        self.keep(mid, at.clone());
-        self.publish(mid).say("p", What::Acked { room: room(), mid: mid.to_owned(), at })
+    fn ack(&mut self, mid: &str, at: Position) -> &mut Run {
+        self.store(mid, at.clone());
+        self.publish(mid).record("p", Event::Acked { room: room(), mid: mid.to_owned(), at })
     }
 
-    fn keep(&mut self, mid: &str, at: Place) -> &mut Run {
+    fn store(&mut self, mid: &str, at: Position) -> &mut Run {
         self.history.push(Item { at, mid: mid.to_owned() });
         self
     }
@@ -59,29 +59,29 @@ impl Run {
 
     fn receive(&mut self, who: &str, mids: &[&str]) -> &mut Run {
         for mid in mids {
-            self.say(who, What::Received { room: room(), mid: (*mid).to_owned() });
+            self.record(who, Event::Received { room: room(), mid: (*mid).to_owned() });
         }
         self
     }
 
-    fn cut_off(&mut self, who: &str) -> &mut Run {
-        self.say(who, What::Disconnected { why: "it broke".to_owned() })
+    fn disconnect(&mut self, who: &str) -> &mut Run {
+        self.record(who, Event::Disconnected { why: "it broke".to_owned() })
     }
 
-    fn gap(&mut self, who: &str, at: Place) -> &mut Run {
-        self.say(who, What::Gap { room: room(), at })
+    fn gap(&mut self, who: &str, at: Position) -> &mut Run {
+        self.record(who, Event::Gap { room: room(), at })
     }
 
     /// Adds the final history, with the room at position `at`, and checks the run.
-    fn verdict(&mut self, at: Place, promise: &Promise) -> Verdict {
+    fn verdict(&mut self, at: Position, expected: &Expectations) -> Verdict {
         let items = self.history.clone();
-        self.say("auditor", What::History { room: room(), at, items });
-        check(&self.entries, promise)
+        self.record("auditor", Event::History { room: room(), at, items });
+        check(&self.entries, expected)
     }
 
     /// The anomalies of the run if no fault is expected.
-    fn anomalies(&mut self, at: Place) -> Vec<Anomaly> {
-        let verdict = self.verdict(at, &Promise::default());
+    fn anomalies(&mut self, at: Position) -> Vec<Anomaly> {
+        let verdict = self.verdict(at, &Expectations::default());
         let mut found: Vec<Anomaly> = verdict.findings.iter().map(|finding| finding.anomaly).collect();
         found.dedup();
         found
@@ -91,8 +91,8 @@ impl Run {
 /// A run in which two sessions join first, and a.1, b.1 and a.2 are acked at the offsets 10, 14 and 15.
 fn start() -> Run {
     let mut run = Run::default();
-    run.join("s", place("e", 7)).join("t", place("e", 7));
-    run.ack("a.1", place("e", 10)).ack("b.1", place("e", 14)).ack("a.2", place("e", 15));
+    run.join("s", position("e", 7)).join("t", position("e", 7));
+    run.ack("a.1", position("e", 10)).ack("b.1", position("e", 14)).ack("a.2", position("e", 15));
     run
 }
 
@@ -100,48 +100,48 @@ fn start() -> Run {
 fn a_run_without_a_fault_is_clean_though_offsets_have_holes() {
     let mut run = start();
     run.receive("s", &["a.1", "b.1", "a.2"]).receive("t", &["a.1", "b.1", "a.2"]);
-    let verdict = run.verdict(place("e", 15), &Promise::default());
+    let verdict = run.verdict(position("e", 15), &Expectations::default());
     assert_eq!(verdict.findings, []);
     let counts = Counts { published: 3, acked: 3, deliveries: 6, ..Counts::default() };
     assert_eq!(verdict.counts, counts);
 }
 
 #[test]
-fn a_session_that_comes_back_and_gets_what_it_missed_is_clean() {
+fn a_session_that_rejoins_and_gets_the_missed_messages_is_clean() {
     let mut run = start();
-    run.receive("s", &["a.1"]).cut_off("s").receive("t", &["a.1", "b.1", "a.2"]);
-    run.rejoin("s", place("e", 7), place("e", 15), true, &[("a.1", 10), ("b.1", 14), ("a.2", 15)]);
-    run.ack("b.2", place("e", 16)).receive("s", &["b.2"]).receive("t", &["b.2"]);
-    assert_eq!(run.anomalies(place("e", 16)), []);
+    run.receive("s", &["a.1"]).disconnect("s").receive("t", &["a.1", "b.1", "a.2"]);
+    run.rejoin("s", position("e", 7), position("e", 15), true, &[("a.1", 10), ("b.1", 14), ("a.2", 15)]);
+    run.ack("b.2", position("e", 16)).receive("s", &["b.2"]).receive("t", &["b.2"]);
+    assert_eq!(run.anomalies(position("e", 16)), []);
 }
 
 #[test]
-fn who_comes_back_may_get_again_what_it_saw_live_behind_its_position() {
+fn a_rejoin_may_repeat_live_messages_after_the_cursor() {
     let mut run = start();
-    run.receive("s", &["a.1", "b.1", "a.2"]).receive("t", &["a.1", "b.1", "a.2"]).cut_off("t");
-    run.rejoin("t", place("e", 7), place("e", 14), true, &[("a.1", 10), ("b.1", 14)]).receive("t", &["a.2"]);
-    assert_eq!(run.anomalies(place("e", 15)), []);
+    run.receive("s", &["a.1", "b.1", "a.2"]).receive("t", &["a.1", "b.1", "a.2"]).disconnect("t");
+    run.rejoin("t", position("e", 7), position("e", 14), true, &[("a.1", 10), ("b.1", 14)]).receive("t", &["a.2"]);
+    assert_eq!(run.anomalies(position("e", 15)), []);
     run.receive("t", &["a.2"]);
-    assert_eq!(run.anomalies(place("e", 15)), [Anomaly::Duplicate]);
+    assert_eq!(run.anomalies(position("e", 15)), [Anomaly::Duplicate]);
 }
 
 #[test]
-fn whoever_goes_for_good_is_owed_what_came_before() {
+fn a_client_that_leaves_must_have_all_earlier_messages() {
     let mut run = start();
-    run.receive("s", &["a.1", "b.1", "a.2"]).receive("t", &["a.1", "b.1"]).say("t", What::Left);
-    assert_eq!(run.anomalies(place("e", 15)), []);
+    run.receive("s", &["a.1", "b.1", "a.2"]).receive("t", &["a.1", "b.1"]).record("t", Event::Left);
+    assert_eq!(run.anomalies(position("e", 15)), []);
     let mut run = start();
-    run.receive("s", &["a.1", "b.1", "a.2"]).receive("t", &["b.1"]).say("t", What::Left);
-    assert_eq!(run.anomalies(place("e", 15)), [Anomaly::Gap]);
+    run.receive("s", &["a.1", "b.1", "a.2"]).receive("t", &["b.1"]).record("t", Event::Left);
+    assert_eq!(run.anomalies(position("e", 15)), [Anomaly::Gap]);
 }
 
 #[test]
-fn whoever_is_given_its_session_again_is_owed_the_rest_of_it_once_and_in_order() {
+fn a_recovered_session_must_get_the_rest_once_and_in_order() {
     let back = |missed: &[&str]| {
         let mut run = start();
-        run.receive("s", &["a.1", "b.1", "a.2"]).receive("t", &["a.1"]).cut_off("t");
-        run.say("t", What::Retrying).say("t", What::Returned { recovered: true }).receive("t", missed);
-        run.anomalies(place("e", 15))
+        run.receive("s", &["a.1", "b.1", "a.2"]).receive("t", &["a.1"]).disconnect("t");
+        run.record("t", Event::Retrying).record("t", Event::Returned { recovered: true }).receive("t", missed);
+        run.anomalies(position("e", 15))
     };
     assert_eq!(back(&["b.1", "a.2"]), []);
     assert_eq!(back(&["a.1", "b.1", "a.2"]), [Anomaly::Duplicate]);
@@ -151,27 +151,27 @@ fn whoever_is_given_its_session_again_is_owed_the_rest_of_it_once_and_in_order()
 }
 
 #[test]
-fn whoever_is_not_given_its_session_again_is_found() {
+fn a_session_that_is_not_recovered_is_reported() {
     let mut run = start();
-    run.receive("s", &["a.1", "b.1", "a.2"]).receive("t", &["a.1", "b.1", "a.2"]).cut_off("t");
-    run.say("t", What::Returned { recovered: false }).join("t", place("e", 15));
-    assert_eq!(run.anomalies(place("e", 15)), [Anomaly::Unproved]);
+    run.receive("s", &["a.1", "b.1", "a.2"]).receive("t", &["a.1", "b.1", "a.2"]).disconnect("t");
+    run.record("t", Event::Returned { recovered: false }).join("t", position("e", 15));
+    assert_eq!(run.anomalies(position("e", 15)), [Anomaly::Unproved]);
 }
 
 #[test]
-fn a_publish_that_is_repeated_with_its_id_and_gets_the_first_answer_is_clean() {
+fn a_retried_publish_with_the_original_position_is_clean() {
     let mut run = start();
     run.receive("s", &["a.1", "b.1", "a.2"]).receive("t", &["a.1", "b.1", "a.2"]);
-    run.publish("a.2").say("p", What::Acked { room: room(), mid: "a.2".to_owned(), at: place("e", 15) });
-    let verdict = run.verdict(place("e", 15), &Promise::default());
+    run.publish("a.2").record("p", Event::Acked { room: room(), mid: "a.2".to_owned(), at: position("e", 15) });
+    let verdict = run.verdict(position("e", 15), &Expectations::default());
     assert_eq!((verdict.findings, verdict.counts.resent), (Vec::new(), 1));
 }
 
 #[test]
-fn an_acked_message_that_no_history_has_is_lost_and_the_epoch_lies() {
+fn an_acked_message_missing_from_history_is_a_loss_and_an_epoch_anomaly() {
     let mut run = start();
     run.receive("s", &["a.1", "b.1", "a.2"]).receive("t", &["a.1", "b.1", "a.2"]).forget("b.1");
-    assert_eq!(run.anomalies(place("e", 15)), [Anomaly::Lost, Anomaly::Epoch]);
+    assert_eq!(run.anomalies(position("e", 15)), [Anomaly::Lost, Anomaly::Epoch]);
 }
 
 #[test]
@@ -179,7 +179,7 @@ fn an_acked_message_of_an_earlier_round_must_still_be_there() {
     let mut run = start();
     run.receive("s", &["a.1", "b.1", "a.2"]).receive("t", &["a.1", "b.1", "a.2"]);
     let earlier = HashSet::from([(room(), "z.1".to_owned())]);
-    let verdict = run.verdict(place("e", 15), &Promise { earlier, ..Promise::default() });
+    let verdict = run.verdict(position("e", 15), &Expectations { earlier, ..Expectations::default() });
     assert_eq!((verdict.count(Anomaly::Lost), verdict.findings.len()), (1, 1));
 }
 
@@ -187,71 +187,74 @@ fn an_acked_message_of_an_earlier_round_must_still_be_there() {
 fn a_message_that_a_session_never_sees_and_none_after_it_is_lost() {
     let mut run = start();
     run.receive("s", &["a.1", "b.1", "a.2"]).receive("t", &["a.1", "b.1"]);
-    assert_eq!(run.anomalies(place("e", 15)), [Anomaly::Lost]);
+    assert_eq!(run.anomalies(position("e", 15)), [Anomaly::Lost]);
 }
 
 #[test]
 fn a_message_that_a_session_skips_is_a_gap() {
     let mut run = start();
     run.receive("s", &["a.1", "b.1", "a.2"]).receive("t", &["a.1", "a.2"]);
-    assert_eq!(run.anomalies(place("e", 15)), [Anomaly::Gap]);
+    assert_eq!(run.anomalies(position("e", 15)), [Anomaly::Gap]);
 }
 
 #[test]
 fn recovered_without_what_was_missed_is_a_gap() {
     let mut run = start();
-    run.receive("s", &["a.1", "b.1", "a.2"]).receive("t", &["a.1"]).cut_off("t");
-    run.rejoin("t", place("e", 7), place("e", 16), true, &[("a.1", 10), ("a.2", 15)]);
-    assert_eq!(run.anomalies(place("e", 16)), [Anomaly::Gap]);
+    run.receive("s", &["a.1", "b.1", "a.2"]).receive("t", &["a.1"]).disconnect("t");
+    run.rejoin("t", position("e", 7), position("e", 16), true, &[("a.1", 10), ("a.2", 15)]);
+    assert_eq!(run.anomalies(position("e", 16)), [Anomaly::Gap]);
 }
 
 #[test]
-fn recovered_across_epochs_is_a_lie() {
+fn recovery_across_epochs_is_an_epoch_anomaly() {
     let mut run = start();
-    run.receive("s", &["a.1", "b.1", "a.2"]).receive("t", &["a.1", "b.1", "a.2"]).cut_off("t");
-    run.rejoin("t", place("d", 7), place("e", 15), true, &[]);
-    assert_eq!(run.anomalies(place("e", 15)), [Anomaly::Epoch]);
+    run.receive("s", &["a.1", "b.1", "a.2"]).receive("t", &["a.1", "b.1", "a.2"]).disconnect("t");
+    run.rejoin("t", position("d", 7), position("e", 15), true, &[]);
+    assert_eq!(run.anomalies(position("e", 15)), [Anomaly::Epoch]);
 }
 
 #[test]
-fn a_session_that_is_told_of_a_gap_is_owed_nothing_in_between() {
+fn messages_within_a_notified_gap_are_not_required() {
     let mut run = start();
-    run.receive("s", &["a.1", "b.1", "a.2"]).receive("t", &["a.1"]).gap("t", place("f", 20)).gap("t", place("e", 20));
-    run.ack("a.3", place("e", 21)).receive("s", &["a.3"]).receive("t", &["a.3"]);
+    run.receive("s", &["a.1", "b.1", "a.2"])
+        .receive("t", &["a.1"])
+        .gap("t", position("f", 20))
+        .gap("t", position("e", 20));
+    run.ack("a.3", position("e", 21)).receive("s", &["a.3"]).receive("t", &["a.3"]);
     let split = BTreeSet::from([room()]);
-    let promise = Promise { split, apart: BTreeSet::from(["t".to_owned()]), ..Promise::default() };
-    let verdict = run.verdict(place("e", 21), &promise);
-    assert_eq!((verdict.findings, verdict.counts.gaps_told), (Vec::new(), 2));
+    let expected = Expectations { split, minority: BTreeSet::from(["t".to_owned()]), ..Expectations::default() };
+    let verdict = run.verdict(position("e", 21), &expected);
+    assert_eq!((verdict.findings, verdict.counts.gap_notices), (Vec::new(), 2));
 }
 
 #[test]
-fn an_epoch_that_changes_or_stays_against_the_promise_is_found() {
+fn an_unexpectedly_changed_or_unchanged_epoch_is_reported() {
     let mut run = start();
     run.receive("s", &["a.1", "b.1", "a.2"]).receive("t", &["a.1", "b.1", "a.2"]);
-    assert_eq!(run.anomalies(place("f", 20)), [Anomaly::Epoch]);
+    assert_eq!(run.anomalies(position("f", 20)), [Anomaly::Epoch]);
     let mut run = start();
     run.receive("s", &["a.1", "b.1", "a.2"]).receive("t", &["a.1", "b.1", "a.2"]);
-    let promise = Promise { split: BTreeSet::from([room()]), ..Promise::default() };
+    let expected = Expectations { split: BTreeSet::from([room()]), ..Expectations::default() };
     assert_eq!(
-        run.verdict(place("e", 15), &promise).count(Anomaly::Epoch),
+        run.verdict(position("e", 15), &expected).count(Anomaly::Epoch),
         1,
         "both sides wrote, but no second epoch was seen"
     );
 }
 
 #[test]
-fn a_head_that_falls_within_its_epoch_is_a_lie() {
+fn a_position_that_decreases_within_an_epoch_is_an_epoch_anomaly() {
     let mut run = start();
-    run.receive("s", &["a.1", "b.1", "a.2"]).receive("t", &["a.1", "b.1", "a.2"]).join("s", place("e", 30));
-    assert_eq!(run.anomalies(place("e", 15)), [Anomaly::Epoch]);
+    run.receive("s", &["a.1", "b.1", "a.2"]).receive("t", &["a.1", "b.1", "a.2"]).join("s", position("e", 30));
+    assert_eq!(run.anomalies(position("e", 15)), [Anomaly::Epoch]);
 }
 
 #[test]
 fn a_message_that_comes_again_is_a_duplicate_live_or_after_a_history() {
     let mut run = start();
-    run.receive("s", &["a.1", "b.1", "a.2", "b.1"]).receive("t", &["a.1"]).cut_off("t");
-    run.rejoin("t", place("e", 7), place("e", 15), true, &[("b.1", 14), ("a.2", 15)]).receive("t", &["a.2"]);
-    let verdict = run.verdict(place("e", 15), &Promise::default());
+    run.receive("s", &["a.1", "b.1", "a.2", "b.1"]).receive("t", &["a.1"]).disconnect("t");
+    run.rejoin("t", position("e", 7), position("e", 15), true, &[("b.1", 14), ("a.2", 15)]).receive("t", &["a.2"]);
+    let verdict = run.verdict(position("e", 15), &Expectations::default());
     assert_eq!((verdict.count(Anomaly::Duplicate), verdict.findings.len()), (2, 2));
 }
 
@@ -259,83 +262,90 @@ fn a_message_that_comes_again_is_a_duplicate_live_or_after_a_history() {
 fn a_message_that_a_history_has_twice_is_a_duplicate() {
     let mut run = start();
     run.receive("s", &["a.1", "b.1", "a.2"]).receive("t", &["a.1", "b.1", "a.2"]);
-    run.keep("b.1", place("f", 18));
-    assert_eq!(run.anomalies(place("e", 15)), [Anomaly::Duplicate]);
+    run.store("b.1", position("f", 18));
+    assert_eq!(run.anomalies(position("e", 15)), [Anomaly::Duplicate]);
 }
 
 #[test]
 fn messages_against_the_order_of_the_room_are_reordered() {
     let mut run = start();
     run.receive("s", &["a.1", "b.1", "a.2"]).receive("t", &["b.1", "a.1", "a.2"]);
-    assert_eq!(run.anomalies(place("e", 15)), [Anomaly::Reordered]);
+    assert_eq!(run.anomalies(position("e", 15)), [Anomaly::Reordered]);
 }
 
 #[test]
 fn messages_against_the_order_of_their_publisher_are_reordered() {
     let mut run = Run::default();
-    run.join("s", place("e", 7)).ack("a.2", place("e", 10)).ack("a.1", place("e", 14)).receive("s", &["a.2", "a.1"]);
-    assert_eq!(run.anomalies(place("e", 15)), [Anomaly::Reordered]);
+    run.join("s", position("e", 7))
+        .ack("a.2", position("e", 10))
+        .ack("a.1", position("e", 14))
+        .receive("s", &["a.2", "a.1"]);
+    assert_eq!(run.anomalies(position("e", 15)), [Anomaly::Reordered]);
 }
 
 #[test]
 fn a_message_from_nowhere_a_damaged_one_and_a_refused_one_are_phantoms() {
     let mut run = start();
     run.receive("s", &["a.1", "b.1", "a.2", "x.1"]).receive("t", &["a.1", "b.1", "a.2", "?a.3"]);
-    run.keep("y.1", place("e", 16)).publish("b.2");
-    run.say("p", What::Refused { room: room(), mid: "b.2".to_owned(), code: "overloaded".to_owned() });
+    run.store("y.1", position("e", 16)).publish("b.2");
+    run.record("p", Event::Refused { room: room(), mid: "b.2".to_owned(), code: "overloaded".to_owned() });
     run.receive("s", &["b.2"]);
-    let verdict = run.verdict(place("e", 16), &Promise::default());
+    let verdict = run.verdict(position("e", 16), &Expectations::default());
     assert_eq!(verdict.count(Anomaly::Phantom), 4, "{:?}", verdict.findings);
 }
 
 #[test]
-fn two_messages_at_one_place_are_a_divergence() {
+fn two_messages_at_one_position_are_a_divergence() {
     let mut run = start();
-    run.ack("b.2", place("e", 15)).receive("s", &["a.1", "b.1", "a.2"]).receive("t", &["a.1", "b.1", "a.2"]);
-    assert_eq!(run.verdict(place("e", 15), &Promise::default()).count(Anomaly::Divergence), 2);
+    run.ack("b.2", position("e", 15)).receive("s", &["a.1", "b.1", "a.2"]).receive("t", &["a.1", "b.1", "a.2"]);
+    assert_eq!(run.verdict(position("e", 15), &Expectations::default()).count(Anomaly::Divergence), 2);
 }
 
 #[test]
 fn a_message_at_a_session_that_is_not_in_the_room_is_foreign() {
     let mut run = start();
     run.receive("s", &["a.1", "b.1", "a.2"]).receive("t", &["a.1", "b.1", "a.2"]).receive("u", &["a.1"]);
-    assert_eq!(run.anomalies(place("e", 15)), [Anomaly::Foreign]);
+    assert_eq!(run.anomalies(position("e", 15)), [Anomaly::Foreign]);
 }
 
 #[test]
-fn a_repeat_that_gets_another_answer_is_found() {
+fn a_retry_acked_at_another_position_is_reported() {
     let mut run = start();
     run.receive("s", &["a.1", "b.1", "a.2"]).receive("t", &["a.1", "b.1", "a.2"]);
-    run.publish("a.2").say("p", What::Acked { room: room(), mid: "a.2".to_owned(), at: place("f", 3) });
-    assert_eq!(run.anomalies(place("e", 15)), [Anomaly::Resolution]);
+    run.publish("a.2").record("p", Event::Acked { room: room(), mid: "a.2".to_owned(), at: position("f", 3) });
+    assert_eq!(run.anomalies(position("e", 15)), [Anomaly::Resolution]);
 }
 
 #[test]
-fn what_never_ends_is_stuck() {
+fn unfinished_operations_are_stuck() {
     let mut run = start();
-    run.receive("s", &["a.1", "b.1", "a.2"]).receive("t", &["a.1", "b.1", "a.2"]).cut_off("t").publish("b.2");
-    run.publish("c.1").say("p", What::Refused { room: room(), mid: "c.1".to_owned(), code: "forbidden".to_owned() });
-    run.say("test", What::Mark { what: "healed".to_owned() });
-    let verdict = run.verdict(place("e", 15), &Promise::default());
+    run.receive("s", &["a.1", "b.1", "a.2"]).receive("t", &["a.1", "b.1", "a.2"]).disconnect("t").publish("b.2");
+    run.publish("c.1")
+        .record("p", Event::Refused { room: room(), mid: "c.1".to_owned(), code: "forbidden".to_owned() });
+    run.record("test", Event::Mark { what: "healed".to_owned() });
+    let verdict = run.verdict(position("e", 15), &Expectations::default());
     assert_eq!((verdict.count(Anomaly::Stuck), verdict.findings.len()), (4, 4), "{:?}", verdict.findings);
 }
 
 #[test]
-fn nodes_that_tell_different_histories_diverge() {
+fn nodes_with_different_histories_diverge() {
     let mut run = start();
     run.receive("s", &["a.1", "b.1", "a.2"]).receive("t", &["a.1", "b.1", "a.2"]);
     let items = run.history[..2].to_vec();
-    run.say("another auditor", What::History { room: room(), at: place("e", 14), items });
-    assert_eq!(run.verdict(place("e", 15), &Promise::default()).count(Anomaly::Divergence), 1);
+    run.record("another auditor", Event::History { room: room(), at: position("e", 14), items });
+    assert_eq!(run.verdict(position("e", 15), &Expectations::default()).count(Anomaly::Divergence), 1);
 }
 
 #[test]
-fn a_session_that_is_told_of_a_loss_where_nothing_may_be_lost_is_found() {
+fn an_unexpected_gap_notice_is_reported() {
     let mut run = start();
-    run.receive("s", &["a.1", "b.1", "a.2"]).receive("t", &["a.1", "b.1", "a.2"]).gap("s", place("e", 15)).cut_off("t");
-    run.rejoin("t", place("e", 7), place("e", 15), false, &[("a.1", 10), ("b.1", 14), ("a.2", 15)]);
-    let verdict = run.verdict(place("e", 15), &Promise::default());
+    run.receive("s", &["a.1", "b.1", "a.2"])
+        .receive("t", &["a.1", "b.1", "a.2"])
+        .gap("s", position("e", 15))
+        .disconnect("t");
+    run.rejoin("t", position("e", 7), position("e", 15), false, &[("a.1", 10), ("b.1", 14), ("a.2", 15)]);
+    let verdict = run.verdict(position("e", 15), &Expectations::default());
     assert_eq!((verdict.count(Anomaly::Unproved), verdict.findings.len()), (2, 2), "{:?}", verdict.findings);
     let apart = BTreeSet::from(["s".to_owned(), "t".to_owned()]);
-    assert_eq!(check(&run.entries, &Promise { apart, ..Promise::default() }).findings, []);
+    assert_eq!(check(&run.entries, &Expectations { minority: apart, ..Expectations::default() }).findings, []);
 }

@@ -38,15 +38,15 @@ pub(super) struct Nodes {
     throttle: Throttle,
     cluster: Cluster,
     api: Rc<Api>,
-    patience: Duration,
+    timeout: Duration,
     /// The CPU time of the processes that have exited.
     past_cpu: Duration,
 }
 
 impl Nodes {
     /// `timeout` limits each wait for a stop, for readiness and for safety.
-    pub(super) fn new(cluster: Cluster, patience: Duration) -> Nodes {
-        Nodes { throttle: Throttle::default(), cluster, api: Rc::default(), patience, past_cpu: Duration::ZERO }
+    pub(super) fn new(cluster: Cluster, timeout: Duration) -> Nodes {
+        Nodes { throttle: Throttle::default(), cluster, api: Rc::default(), timeout, past_cpu: Duration::ZERO }
     }
 
     /// The client that reaches the ready nodes.
@@ -81,7 +81,7 @@ impl Nodes {
         let mut stopping = nodes.to_vec();
         nodes.iter().try_for_each(|node| self.cluster.signal(*node, if kill { Signal::KILL } else { Signal::TERM }))?;
         while let Some(first) = stopping.first() {
-            ensure!(began.elapsed() < self.patience, "gw-{first} did not exit in {:?}", self.patience);
+            ensure!(began.elapsed() < self.timeout, "gw-{first} did not exit in {:?}", self.timeout);
             sleep(PROCESS_POLL).await;
             for node in std::mem::take(&mut stopping) {
                 let usage = self.usage(node)?;
@@ -115,7 +115,7 @@ impl Nodes {
         let (began, address) = (Instant::now(), self.cluster.admin(node));
         while let Err(error) = api::get(address, "/readyz").await {
             self.ensure_running()?;
-            ensure!(began.elapsed() < self.patience, "gw-{node} was not ready in {:?}: {error:#}", self.patience);
+            ensure!(began.elapsed() < self.timeout, "gw-{node} was not ready in {:?}: {error:#}", self.timeout);
             sleep(PROCESS_POLL).await;
         }
         self.api.add(address);
@@ -129,7 +129,7 @@ impl Nodes {
         for &node in running.iter().cycle() {
             self.ensure_running()?;
             if let Err(risk) = self.check_safe(node).await {
-                ensure!(began.elapsed() < self.patience, "not safe after {:?}: gw-{node}: {risk:#}", self.patience);
+                ensure!(began.elapsed() < self.timeout, "not safe after {:?}: gw-{node}: {risk:#}", self.timeout);
                 since = None;
             } else if let Some(since) = since.filter(|since| since.time.elapsed() >= SAFE_FOR) {
                 return Ok(since);
@@ -154,7 +154,7 @@ impl Nodes {
     async fn check_safe(&self, node: usize) -> Result<()> {
         let report: Report = serde_json::from_str(&api::get(self.cluster.admin(node), "/api/cluster").await?)?;
         ensure!(report.copies() >= 2, "it keeps {} copies of a message", report.copies());
-        match report.ill(self.running().len()) {
+        match report.problem(self.running().len()) {
             Some(risk) => bail!(risk),
             None => Ok(()),
         }

@@ -10,7 +10,7 @@ use std::time::Duration;
 use anyhow::{Result, ensure};
 use clap::ValueEnum;
 
-use crate::dice::Dice;
+use crate::rng::Rng;
 
 /// The number of nodes at the start and after a scale down.
 pub(super) const SMALL: usize = 3;
@@ -117,14 +117,14 @@ pub(super) fn upgrade(binary: &Path) -> Vec<Step> {
 
 /// Makes the steps for a cluster that starts with three nodes.
 pub(super) struct Planner {
-    dice: Dice,
+    rng: Rng,
     /// The number of nodes that run after the steps planned so far.
     nodes: usize,
 }
 
 impl Planner {
     pub(super) fn new(seed: u64) -> Planner {
-        Planner { dice: Dice::new(seed), nodes: SMALL }
+        Planner { rng: Rng::new(seed), nodes: SMALL }
     }
 
     /// Random steps. Kinds are drawn without replacement for as long as a remaining one is possible, so the first eight steps
@@ -134,7 +134,7 @@ impl Planner {
         while steps.len() < count {
             let possible: Vec<Kind> =
                 unused.iter().copied().filter(|kind: &Kind| kind.is_possible_with(self.nodes)).collect();
-            match self.dice.pick(&possible) {
+            match self.rng.pick(&possible) {
                 Some(&kind) => {
                     unused.retain(|other| *other != kind);
                     steps.push(self.step(kind));
@@ -159,10 +159,10 @@ impl Planner {
     fn step(&mut self, kind: Kind) -> Step {
         let all: Vec<usize> = (0..self.nodes).collect();
         let extra: Vec<usize> = (SMALL..LARGE).collect();
-        let one = vec![self.dice.pick(&all).copied().unwrap_or(0)];
+        let one = vec![self.rng.pick(&all).copied().unwrap_or(0)];
         // A node returns sometimes before the others have declared it down, and sometimes after.
-        let pause = Duration::from_millis(self.dice.between(0, 3_000));
-        let coin = self.dice.between(0, 2) == 1;
+        let pause = Duration::from_millis(self.rng.between(0, 3_000));
+        let coin = self.rng.between(0, 2) == 1;
         // A node that was scaled down returns either with its stale disk or with an empty one.
         let erase = if coin { extra.clone() } else { Vec::new() };
         let changes = match kind {
@@ -201,7 +201,7 @@ mod tests {
     }
 
     #[test]
-    fn no_plan_destroys_more_than_the_cluster_promises_to_survive() {
+    fn no_plan_destroys_more_than_the_cluster_is_guaranteed_to_survive() {
         for seed in 0..50 {
             let mut running: BTreeSet<usize> = (0..SMALL).collect();
             for change in Planner::new(seed).random(40).into_iter().flat_map(|step| step.changes) {

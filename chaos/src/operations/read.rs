@@ -103,14 +103,14 @@ pub(super) struct Reader<'a> {
     workload: &'a Workload,
     ledger: &'a RefCell<Ledger>,
     /// How long a batch may go without receiving a page.
-    patience: Duration,
+    timeout: Duration,
     next_room: Cell<usize>,
     result: RefCell<ReadBack>,
 }
 
 impl<'a> Reader<'a> {
-    pub(super) fn new(api: &'a Api, workload: &'a Workload, ledger: &'a RefCell<Ledger>, patience: Duration) -> Self {
-        Reader { api, workload, ledger, patience, next_room: Cell::new(0), result: RefCell::default() }
+    pub(super) fn new(api: &'a Api, workload: &'a Workload, ledger: &'a RefCell<Ledger>, timeout: Duration) -> Self {
+        Reader { api, workload, ledger, timeout, next_room: Cell::new(0), result: RefCell::default() }
     }
 
     /// An error if a room cannot be read; faults in what was read are in the result.
@@ -136,14 +136,14 @@ impl<'a> Reader<'a> {
         let mut progress = Instant::now();
         while let Some(room) = reads.first().map(|read| read.room) {
             let calls: Vec<String> = reads.iter().map(RoomRead::call).collect();
-            let failure = match self.api.batch(&calls, self.patience).await {
+            let failure = match self.api.batch(&calls, self.timeout).await {
                 Ok(body) => self.record(&mut reads, &body)?,
                 Err(error) => Some(format!("{error:#}")),
             };
             match failure {
                 None => progress = Instant::now(),
-                Some(cause) if progress.elapsed() > self.patience => {
-                    bail!("room r{room} could not be read for {:?}: {cause}", self.patience);
+                Some(cause) if progress.elapsed() > self.timeout => {
+                    bail!("room r{room} could not be read for {:?}: {cause}", self.timeout);
                 }
                 Some(_) => sleep(RETRY_PAUSE).await,
             }

@@ -29,16 +29,16 @@ pub(super) struct Trial {
     workload: Workload,
     ledger: RefCell<Ledger>,
     api: Rc<Api>,
-    patience: Duration,
+    timeout: Duration,
     read_at_end: bool,
     completed: Cell<usize>,
 }
 
 impl Trial {
     /// With `read_at_end`, the history is read only after the last step.
-    pub(super) fn new(workload: Workload, api: Rc<Api>, patience: Duration, read_at_end: bool) -> Trial {
+    pub(super) fn new(workload: Workload, api: Rc<Api>, timeout: Duration, read_at_end: bool) -> Trial {
         let ledger = RefCell::new(Ledger::new(workload.rooms()));
-        Trial { workload, ledger, api, patience, read_at_end, completed: Cell::new(0) }
+        Trial { workload, ledger, api, timeout, read_at_end, completed: Cell::new(0) }
     }
 
     /// How many steps have passed, counting the fill as one.
@@ -143,7 +143,7 @@ impl Trial {
     /// Reads and checks all history, and prints the verdict.
     async fn read_back(&self, nodes: &Nodes, when: &str) -> Result<()> {
         let began = Instant::now();
-        let reader = Reader::new(&self.api, &self.workload, &self.ledger, self.patience);
+        let reader = Reader::new(&self.api, &self.workload, &self.ledger, self.timeout);
         let ReadBack { messages, refusals, findings } = nodes.watching(reader.read_all()).await?;
         let (seconds, verdict) = (began.elapsed().as_secs_f64(), if findings.is_empty() { "intact" } else { "WRONG" });
         println!("  read back {when}: {verdict}; {messages} messages in {seconds:.1} s, {refusals} reads retried");

@@ -23,13 +23,13 @@ const UP: [Policy; 2] = [
 
 /// The recent recommendations and scaling changes.
 #[derive(Debug, Default)]
-pub(crate) struct Memory {
-    wishes: VecDeque<(Instant, u32)>,
+pub(crate) struct History {
+    recommendations: VecDeque<(Instant, u32)>,
     changes: VecDeque<(Instant, i64)>,
 }
 
 /// The replica count that the formula recommends. `values` has one value for each pod that replied.
-pub(crate) fn wish(replicas: u32, values: &[f64], target: f64) -> u32 {
+pub(crate) fn recommend(replicas: u32, values: &[f64], target: f64) -> u32 {
     if values.is_empty() || target <= 0.0 {
         return replicas;
     }
@@ -39,37 +39,37 @@ pub(crate) fn wish(replicas: u32, values: &[f64], target: f64) -> u32 {
         return replicas;
     }
     // Missing pods dampen the change: they count as at the target when scaling down, and as idle when scaling up.
-    let silent = (f64::from(replicas) - answered).max(0.0);
-    let sum = values.iter().sum::<f64>() / target + if ratio < 1.0 { silent } else { 0.0 };
-    let wish = whole(sum);
-    if (wish > replicas) == (ratio > 1.0) { wish } else { replicas }
+    let missing = (f64::from(replicas) - answered).max(0.0);
+    let sum = values.iter().sum::<f64>() / target + if ratio < 1.0 { missing } else { 0.0 };
+    let recommended = round_up(sum);
+    if (recommended > replicas) == (ratio > 1.0) { recommended } else { replicas }
 }
 
 /// Rounds up, but ignores floating-point error just above an integer.
-fn whole(number: f64) -> u32 {
+fn round_up(number: f64) -> u32 {
     let up = (number - 1e-9).ceil().clamp(0.0, f64::from(u32::MAX));
     #[expect(clippy::cast_possible_truncation, reason = "clamped above")]
-    let whole = up as u32;
-    whole
+    let round_up = up as u32;
+    round_up
 }
 
-impl Memory {
+impl History {
     /// Records a recommendation and returns the new replica count.
-    pub(crate) fn decide(&mut self, spec: &AutoscalerSpec, replicas: u32, wish: u32, now: Instant) -> u32 {
+    pub(crate) fn decide(&mut self, spec: &AutoscalerSpec, replicas: u32, recommended: u32, now: Instant) -> u32 {
         let (up, down) = (spec.behavior.scale_up.as_ref(), spec.behavior.scale_down.as_ref());
         let (up_window, down_window) = (window(up, Duration::ZERO), window(down, DOWN_WINDOW));
-        self.wishes.push_back((now, wish));
+        self.recommendations.push_back((now, recommended));
         let longest = up_window.max(down_window);
-        self.wishes.retain(|(at, _)| now.saturating_duration_since(*at) <= longest);
+        self.recommendations.retain(|(at, _)| now.saturating_duration_since(*at) <= longest);
         let within = |window: Duration| {
-            self.wishes
+            self.recommendations
                 .iter()
                 .filter(move |(at, _)| now.saturating_duration_since(*at) <= window)
-                .map(|(_, wish)| *wish)
+                .map(|(_, recommended)| *recommended)
         };
         // Scale up to the lowest recommendation in the window, or down to the highest.
-        let least = within(up_window).min().unwrap_or(wish);
-        let most = within(down_window).max().unwrap_or(wish);
+        let least = within(up_window).min().unwrap_or(recommended);
+        let most = within(down_window).max().unwrap_or(recommended);
         let stable = if replicas < least { least } else { replicas.min(most) };
         let bounded = stable.clamp(spec.min_replicas, spec.max_replicas);
         let policies = |rules: Option<&Rules>, default: &[Policy]| match rules.map(|rules| rules.policies.as_slice()) {
@@ -102,7 +102,7 @@ impl Memory {
             PolicyKind::Percent => before as f64 * f64::from(policy.value) / 100.0,
         };
         let limit = if up { before as f64 + step } else { before as f64 - step };
-        whole(limit)
+        round_up(limit)
     }
 }
 
@@ -139,29 +139,29 @@ mod tests {
 
     #[test]
     fn the_formula_of_the_documentation_holds_with_its_tolerance() {
-        assert_eq!(wish(3, &[200.0, 200.0, 200.0], 100.0), 6);
-        assert_eq!(wish(3, &[108.0, 109.0, 110.0], 100.0), 3);
-        assert_eq!(wish(3, &[112.0, 112.0, 112.0], 100.0), 4);
-        assert_eq!(wish(4, &[50.0; 4], 100.0), 2);
+        assert_eq!(recommend(3, &[200.0, 200.0, 200.0], 100.0), 6);
+        assert_eq!(recommend(3, &[108.0, 109.0, 110.0], 100.0), 3);
+        assert_eq!(recommend(3, &[112.0, 112.0, 112.0], 100.0), 4);
+        assert_eq!(recommend(4, &[50.0; 4], 100.0), 2);
         // One of four pods is missing: it counts as at the target when scaling down, and as idle when scaling up.
-        assert_eq!(wish(4, &[50.0; 3], 100.0), 3);
-        assert_eq!(wish(4, &[200.0; 3], 100.0), 6);
-        assert_eq!(wish(4, &[], 100.0), 4);
+        assert_eq!(recommend(4, &[50.0; 3], 100.0), 3);
+        assert_eq!(recommend(4, &[200.0; 3], 100.0), 6);
+        assert_eq!(recommend(4, &[], 100.0), 4);
     }
 
     #[test]
-    fn a_wave_is_waited_out_and_a_change_goes_by_the_policies() {
-        let (spec, mut memory, begin) = (spec(), Memory::default(), Instant::now());
+    fn a_spike_is_ignored_and_changes_follow_the_policies() {
+        let (spec, mut history, begin) = (spec(), History::default(), Instant::now());
         let at = |seconds: u64| begin + Duration::from_secs(seconds);
-        assert_eq!(memory.decide(&spec, 3, 3, at(0)), 3);
-        assert_eq!(memory.decide(&spec, 3, 9, at(15)), 3, "recommended for less than the window");
-        assert_eq!(memory.decide(&spec, 3, 9, at(46)), 6, "the count may double each minute");
-        assert_eq!(memory.decide(&spec, 6, 9, at(61)), 6);
-        assert_eq!(memory.decide(&spec, 6, 9, at(107)), 9);
-        assert_eq!(memory.decide(&spec, 9, 1, at(200)), 9, "nine were recommended within the last ten minutes");
-        assert_eq!(memory.decide(&spec, 9, 1, at(801)), 8, "one pod in five minutes");
-        assert_eq!(memory.decide(&spec, 8, 1, at(900)), 8);
-        assert_eq!(memory.decide(&spec, 8, 1, at(1102)), 7);
+        assert_eq!(history.decide(&spec, 3, 3, at(0)), 3);
+        assert_eq!(history.decide(&spec, 3, 9, at(15)), 3, "recommended for less than the window");
+        assert_eq!(history.decide(&spec, 3, 9, at(46)), 6, "the count may double each minute");
+        assert_eq!(history.decide(&spec, 6, 9, at(61)), 6);
+        assert_eq!(history.decide(&spec, 6, 9, at(107)), 9);
+        assert_eq!(history.decide(&spec, 9, 1, at(200)), 9, "nine were recommended within the last ten minutes");
+        assert_eq!(history.decide(&spec, 9, 1, at(801)), 8, "one pod in five minutes");
+        assert_eq!(history.decide(&spec, 8, 1, at(900)), 8);
+        assert_eq!(history.decide(&spec, 8, 1, at(1102)), 7);
     }
 
     #[test]

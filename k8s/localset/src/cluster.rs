@@ -14,8 +14,8 @@ use tokio::time::{Instant, MissedTickBehavior, interval, sleep};
 use tokio_util::task::TaskTracker;
 
 use crate::api::Keep;
-use crate::controller::{self, Action, Seen, Wanted};
-use crate::groups::{self, Group};
+use crate::cgroups::{self, Group};
+use crate::controller::{self, Action, Desired, Observed};
 use crate::journal::Journal;
 use crate::network;
 use crate::objects::{Objects, Revision};
@@ -27,7 +27,7 @@ use crate::volumes::Store;
 use crate::{dns, scaler, secrets};
 
 /// The interval of the reconcile loop.
-const LOOK: Duration = Duration::from_millis(100);
+const RECONCILE_INTERVAL: Duration = Duration::from_millis(100);
 /// How long pods may take to terminate beyond their grace period.
 const STOP_MARGIN: Duration = Duration::from_secs(15);
 
@@ -37,10 +37,10 @@ pub(crate) struct Cluster {
     pub(crate) store: Store,
     objects: RefCell<Objects>,
     replicas: Cell<u32>,
-    /// The last revision that all pods ran; see [`Wanted::current`].
+    /// The last revision that all pods ran; see [`Desired::current`].
     current: RefCell<Rc<Revision>>,
     pods: RefCell<Vec<Rc<Pod>>>,
-    made: Cell<u32>,
+    created: Cell<u32>,
     names: RefCell<Names>,
     rules: RefCell<String>,
     tasks: TaskTracker,
@@ -57,27 +57,27 @@ impl Cluster {
             current: RefCell::new(objects.revision.clone()),
             objects: RefCell::new(objects.clone()),
             pods: RefCell::default(),
-            made: Cell::new(0),
+            created: Cell::new(0),
             names: RefCell::default(),
             rules: RefCell::default(),
             tasks: TaskTracker::new(),
         });
         for object in &objects.not_run {
-            cluster.journal.say("localset", &format!("{object} needs a real cluster and is ignored"));
+            cluster.journal.event("localset", &format!("{object} needs a real cluster and is ignored"));
         }
         cluster.apply(objects)?;
         let socket = dns::open(network::HUB).await?;
         let own = cluster.clone();
-        let answer = move |question: &[u8]| dns::answer(&own.names.borrow(), question);
-        cluster.tasks.spawn_local(dns::serve(socket, answer));
+        let respond = move |query: &[u8]| dns::respond(&own.names.borrow(), query);
+        cluster.tasks.spawn_local(dns::serve(socket, respond));
         cluster.tasks.spawn_local(scaler::run(cluster.clone()));
         let own = cluster.clone();
         cluster.tasks.spawn_local(async move {
-            let mut turn = interval(LOOK);
+            let mut turn = interval(RECONCILE_INTERVAL);
             turn.set_missed_tick_behavior(MissedTickBehavior::Delay);
             loop {
                 turn.tick().await;
-                if let Err(error) = own.look() {
+                if let Err(error) = own.reconcile() {
                     own.journal.fault("localset", &format!("{error:#}"));
                     sleep(Duration::from_secs(1)).await;
                 }
@@ -90,7 +90,7 @@ impl Cluster {
     pub(crate) fn apply(&self, objects: Objects) -> Result<()> {
         self.image(&objects.revision)?;
         for made in secrets::make(&objects, &self.store)? {
-            self.journal.say("localset", &format!("generated the Secret {made}, which is in no manifest"));
+            self.journal.event("localset", &format!("generated the Secret {made}, which is in no manifest"));
         }
         self.objects.replace(objects);
         self.refresh()
@@ -104,7 +104,7 @@ impl Cluster {
     /// Sets the desired number of pods.
     pub(crate) fn scale(&self, replicas: u32) {
         if self.replicas.replace(replicas) != replicas {
-            self.journal.say("localset", &format!("scaling to {replicas} pods"));
+            self.journal.event("localset", &format!("scaling to {replicas} pods"));
         }
     }
 
@@ -121,7 +121,7 @@ impl Cluster {
     /// The pod with this ordinal, unless it is terminating.
     pub(crate) fn pod(&self, ordinal: u32) -> Result<Rc<Pod>> {
         let pods = self.pods.borrow();
-        let pod = pods.iter().find(|pod| pod.ordinal == ordinal && !pod.ending.is_cancelled());
+        let pod = pods.iter().find(|pod| pod.ordinal == ordinal && !pod.terminating.is_cancelled());
         pod.cloned().with_context(|| format!("no pod has the number {ordinal}"))
     }
 
@@ -131,32 +131,32 @@ impl Cluster {
             if let Ok(pod) = self.pod(ordinal) {
                 return Ok(pod);
             }
-            sleep(LOOK).await;
+            sleep(RECONCILE_INTERVAL).await;
         }
         self.pod(ordinal)
     }
 
     /// Waits until the desired state is reached, as `kubectl rollout status` does. Returns the time taken.
-    pub(crate) async fn settled(&self, patience: Duration) -> Result<Duration> {
+    pub(crate) async fn settled(&self, limit: Duration) -> Result<Duration> {
         let begun = Instant::now();
         while !self.is_settled() {
-            if begun.elapsed() > patience {
-                bail!("the pods did not reach the desired state in {} s: see the events above", patience.as_secs());
+            if begun.elapsed() > limit {
+                bail!("the pods did not reach the desired state in {} s: see the events above", limit.as_secs());
             }
-            sleep(LOOK).await;
+            sleep(RECONCILE_INTERVAL).await;
         }
         Ok(begun.elapsed())
     }
 
     /// Whether the pods are in the desired state.
     pub(crate) fn is_settled(&self) -> bool {
-        self.wanted().is_reached(&self.seen(), Instant::now())
+        self.wanted().is_reached(&self.observed(), Instant::now())
     }
 
     /// Brings changed ConfigMaps and Secrets into the volumes of running pods.
     pub(crate) fn refresh(&self) -> Result<()> {
         let objects = self.objects.borrow();
-        for pod in self.pods.borrow().iter().filter(|pod| !pod.ending.is_cancelled()) {
+        for pod in self.pods.borrow().iter().filter(|pod| !pod.terminating.is_cancelled()) {
             // A pod of an older revision may refer to files that no longer exist, so its volumes are left unchanged.
             if pod.revision.name == objects.revision.name {
                 self.store.mount(&objects, &pod.revision, &pod.name)?;
@@ -165,10 +165,10 @@ impl Cluster {
         Ok(())
     }
 
-    fn wanted(&self) -> Wanted {
+    fn wanted(&self) -> Desired {
         let (objects, current) = (self.objects.borrow(), self.current.borrow());
         let spec = &objects.set.spec;
-        Wanted {
+        Desired {
             replicas: self.replicas.get(),
             management: spec.pod_management_policy,
             update: spec.update_strategy.kind,
@@ -179,37 +179,37 @@ impl Cluster {
         }
     }
 
-    fn seen(&self) -> Vec<Seen> {
-        let seen = |pod: &Rc<Pod>| Seen {
+    fn observed(&self) -> Vec<Observed> {
+        let observed = |pod: &Rc<Pod>| Observed {
             ordinal: pod.ordinal,
             revision: pod.revision.name.clone(),
             ready_since: pod.ready_since.get(),
-            ending: pod.ending.is_cancelled(),
+            terminating: pod.terminating.is_cancelled(),
         };
-        self.pods.borrow().iter().map(seen).collect()
+        self.pods.borrow().iter().map(observed).collect()
     }
 
-    fn look(self: &Rc<Self>) -> Result<()> {
-        self.clear()?;
-        let (wanted, seen, now) = (self.wanted(), self.seen(), Instant::now());
-        for action in controller::step(&wanted, &seen, now) {
+    fn reconcile(self: &Rc<Self>) -> Result<()> {
+        self.remove_terminated()?;
+        let (wanted, observed, now) = (self.wanted(), self.observed(), Instant::now());
+        for action in controller::step(&wanted, &observed, now) {
             match action {
                 Action::Create { ordinal, revision } => self.create(ordinal, &revision)?,
                 Action::Delete { ordinal } => self.delete(ordinal)?,
             }
         }
-        if wanted.current != wanted.next && wanted.partition == 0 && wanted.is_reached(&seen, now) {
+        if wanted.current != wanted.next && wanted.partition == 0 && wanted.is_reached(&observed, now) {
             self.current.replace(self.objects.borrow().revision.clone());
-            self.journal.say("localset", &format!("all pods have revision {}", wanted.next));
+            self.journal.event("localset", &format!("all pods have revision {}", wanted.next));
         }
-        self.connect()
+        self.update_services()
     }
 
     /// Removes terminated pods, and deletes their claims if the retention policy requires it.
-    fn clear(&self) -> Result<()> {
+    fn remove_terminated(&self) -> Result<()> {
         let objects = self.objects.borrow();
         let spec = &objects.set.spec;
-        for pod in self.pods.borrow().iter().filter(|pod| pod.over.get()) {
+        for pod in self.pods.borrow().iter().filter(|pod| pod.terminated.get()) {
             let scaled = pod.ordinal >= self.replicas.get();
             if scaled && spec.persistent_volume_claim_retention_policy.when_scaled == Keep::Delete {
                 for claim in &spec.volume_claim_templates {
@@ -217,7 +217,7 @@ impl Cluster {
                 }
             }
         }
-        self.pods.borrow_mut().retain(|pod| !pod.over.get());
+        self.pods.borrow_mut().retain(|pod| !pod.terminated.get());
         Ok(())
     }
 
@@ -225,7 +225,7 @@ impl Cluster {
         let objects = self.objects.borrow();
         let current = self.current.borrow();
         let revision = if current.name == revision { &*current } else { &objects.revision };
-        let number = self.made.replace(self.made.get() + 1);
+        let number = self.created.replace(self.created.get() + 1);
         let name = format!("{}-{ordinal}", objects.set.metadata.name);
         let image = self.image(revision)?;
         let user = plan::user(revision, &image.config)?;
@@ -234,10 +234,10 @@ impl Cluster {
         let pod = Rc::new(pod);
         let spec = self.spec(&objects, &pod, image, user)?;
         let folder = self.store.dir.join("pods").join(&pod.name);
-        self.journal.say(&pod.name, &format!("created from revision {} at {}", revision.name, pod.address));
+        self.journal.event(&pod.name, &format!("created from revision {} at {}", revision.name, pod.address));
         self.pods.borrow_mut().push(pod.clone());
         let own = self.clone();
-        self.tasks.spawn_local(async move { pod.live(spec, folder, &own.journal).await });
+        self.tasks.spawn_local(async move { pod.supervise(spec, folder, &own.journal).await });
         Ok(())
     }
 
@@ -251,16 +251,16 @@ impl Cluster {
 
     fn group(&self, pod: &str, revision: &Revision) -> Option<Group> {
         let memory = revision.container().resources.limits.get("memory");
-        groups::limit(&self.store.dir, pod, memory.map(String::as_str)).unwrap_or_else(|error| {
-            self.journal.say(pod, &format!("NOT LIMITED: {error:#}"));
+        cgroups::limit(&self.store.dir, pod, memory.map(String::as_str)).unwrap_or_else(|error| {
+            self.journal.event(pod, &format!("NOT LIMITED: {error:#}"));
             None
         })
     }
 
     fn spec(&self, objects: &Objects, pod: &Pod, image: Image, user: User) -> Result<Spec> {
         let container = pod.revision.container();
-        let who = Identity { name: &pod.name, address: pod.address };
-        let environment = plan::environment(container, &image.config, who)?;
+        let identity = Identity { name: &pod.name, address: pod.address };
+        let environment = plan::environment(container, &image.config, identity)?;
         let command = plan::command(container, &image.config, &environment);
         let mut mounts = self.store.mount(objects, &pod.revision, &pod.name)?;
         mounts.extend(self.resolver(pod)?);
@@ -294,8 +294,8 @@ impl Cluster {
     /// Deletes a pod. The controller recreates it if it is still wanted.
     pub(crate) fn delete(&self, ordinal: u32) -> Result<()> {
         let pod = self.pod(ordinal)?;
-        self.journal.say(&pod.name, "deleted");
-        pod.ending.cancel();
+        self.journal.event(&pod.name, "deleted");
+        pod.terminating.cancel();
         Ok(())
     }
 
@@ -305,13 +305,13 @@ impl Cluster {
             name: pod.name.clone(),
             address: pod.address,
             ready: pod.ready_since.get().is_some(),
-            ending: pod.ending.is_cancelled(),
+            terminating: pod.terminating.is_cancelled(),
         };
         self.pods.borrow().iter().map(endpoint).collect()
     }
 
     /// Updates the DNS records and the routing rules of the services.
-    fn connect(&self) -> Result<()> {
+    fn update_services(&self) -> Result<()> {
         let endpoints = self.endpoints();
         let objects = self.objects.borrow();
         self.names.replace(services::names(&objects.services, &objects.set.spec.service_name, &endpoints));
@@ -333,11 +333,11 @@ impl Cluster {
                 let left: Vec<String> = self.pods.borrow().iter().map(|pod| pod.name.clone()).collect();
                 bail!("{} did not terminate in {} s", left.join(", "), begun.elapsed().as_secs());
             }
-            sleep(LOOK).await;
+            sleep(RECONCILE_INTERVAL).await;
         }
         let delete =
             self.objects.borrow().set.spec.persistent_volume_claim_retention_policy.when_deleted == Keep::Delete;
-        if delete { Ok(self.store.forget_claims()?) } else { Ok(()) }
+        if delete { Ok(self.store.delete_claims()?) } else { Ok(()) }
     }
 }
 

@@ -16,13 +16,13 @@ use crate::network;
 use crate::objects::Objects;
 
 /// How long the pods may take to reach the desired state. A rollout of five production pods needs this long.
-const PATIENCE: Duration = Duration::from_secs(900);
+const SETTLE_TIMEOUT: Duration = Duration::from_secs(900);
 /// The number of journal entries that a status shows.
-const SHOWN: usize = 12;
+const EVENTS_SHOWN: usize = 12;
 
 /// A command for a running cluster.
 #[derive(Clone, Debug, Serialize, Deserialize, Subcommand)]
-pub(crate) enum Ask {
+pub(crate) enum Request {
     /// Show the pods and the latest events.
     Status,
     /// Set the number of pods, as `kubectl scale` does.
@@ -74,23 +74,23 @@ pub(crate) enum Ask {
     },
 }
 
-impl Ask {
+impl Request {
     /// Executes the command and returns its output.
-    pub(crate) async fn answer(self, cluster: &Rc<Cluster>) -> Result<String> {
+    pub(crate) async fn execute(self, cluster: &Rc<Cluster>) -> Result<String> {
         match self {
-            Ask::Status => return Ok(status(cluster)),
-            Ask::Scale { replicas } => cluster.scale(replicas),
-            Ask::Rollout { image } => {
+            Request::Status => return Ok(status(cluster)),
+            Request::Scale { replicas } => cluster.scale(replicas),
+            Request::Rollout { image } => {
                 let now = cluster.journal.age().as_secs();
                 cluster.apply(cluster.objects().rolled(image.as_deref(), now)?)?;
             }
-            Ask::Drain { pod } => drain(cluster, pod)?,
-            Ask::Kill { pod } => {
+            Request::Drain { pod } => drain(cluster, pod)?,
+            Request::Kill { pod } => {
                 let pod = cluster.pod(pod)?;
-                pod.strike();
+                pod.kill();
                 return Ok(format!("killed {}", pod.name));
             }
-            Ask::Exec { pod, words } => {
+            Request::Exec { pod, words } => {
                 let output = cluster.pod(pod)?.exec(&words).await?;
                 let text =
                     [output.stdout, output.stderr].map(|text| String::from_utf8_lossy(&text).into_owned()).concat();
@@ -99,21 +99,21 @@ impl Ask {
                 }
                 return Ok(text.trim_end().to_owned());
             }
-            Ask::Partition { sides } => return partition(cluster, &sides),
-            Ask::Heal => {
+            Request::Partition { sides } => return partition(cluster, &sides),
+            Request::Heal => {
                 heal(cluster)?;
                 return Ok("all pods reach each other".to_owned());
             }
-            Ask::Down => {
+            Request::Down => {
                 cluster.stop().await?;
                 return Ok(summary(cluster));
             }
-            Ask::Apply { objects, replicas } => {
+            Request::Apply { objects, replicas } => {
                 cluster.apply(Objects::read(&objects)?)?;
                 replicas.into_iter().for_each(|replicas| cluster.scale(replicas));
             }
         }
-        let took = cluster.settled(PATIENCE).await?;
+        let took = cluster.settled(SETTLE_TIMEOUT).await?;
         Ok(format!("{}\ndesired state reached after {:.1} s", status(cluster), took.as_secs_f64()))
     }
 }
@@ -122,7 +122,7 @@ fn drain(cluster: &Cluster, ordinal: u32) -> Result<()> {
     let pod = cluster.pod(ordinal)?;
     if let Some(budget) = &cluster.objects().budget {
         let wanted = cluster.replicas() as usize;
-        let ready = |pod: &&Rc<crate::pod::Pod>| pod.ready_since.get().is_some() && !pod.ending.is_cancelled();
+        let ready = |pod: &&Rc<crate::pod::Pod>| pod.ready_since.get().is_some() && !pod.terminating.is_cancelled();
         let away = wanted.saturating_sub(cluster.pods().iter().filter(ready).count());
         // With the `AlwaysAllow` policy, a pod that is not ready can always be evicted.
         if pod.ready_since.get().is_some() && away >= budget.spec.max_unavailable as usize {
@@ -147,16 +147,16 @@ pub(crate) fn partition(cluster: &Cluster, sides: &[String]) -> Result<String> {
         let others = sides.iter().filter(|other| *other != side).flatten();
         let others: Vec<_> = others.map(|other| Ok(cluster.pod(*other)?.address)).collect::<Result<_>>()?;
         for pod in side {
-            network::cut(&cluster.pod(*pod)?.name, &others)?;
+            network::isolate(&cluster.pod(*pod)?.name, &others)?;
         }
     }
-    cluster.journal.say("localset", &format!("partitioned: {sides:?}"));
+    cluster.journal.event("localset", &format!("partitioned: {sides:?}"));
     Ok("partitioned; `heal` undoes it".to_owned())
 }
 
 /// Removes every partition.
 pub(crate) fn heal(cluster: &Cluster) -> Result<()> {
-    cluster.pods().iter().filter(|pod| !pod.over.get()).try_for_each(|pod| network::cut(&pod.name, &[]))
+    cluster.pods().iter().filter(|pod| !pod.terminated.get()).try_for_each(|pod| network::isolate(&pod.name, &[]))
 }
 
 fn status(cluster: &Cluster) -> String {
@@ -165,7 +165,7 @@ fn status(cluster: &Cluster) -> String {
     let mut pods = cluster.pods();
     pods.sort_by_key(|pod| pod.ordinal);
     for pod in pods {
-        let state = match (pod.ending.is_cancelled(), pod.ready_since.get()) {
+        let state = match (pod.terminating.is_cancelled(), pod.ready_since.get()) {
             (true, _) => "ending",
             (false, Some(_)) => "ready",
             (false, None) => "not ready",
@@ -174,7 +174,7 @@ fn status(cluster: &Cluster) -> String {
         let (name, restarts, address) = (&pod.name, pod.restarts.get(), pod.address.to_string());
         let _ = writeln!(text, "{name:<14}{state:<12}{revision:<10}{restarts:<10}{address:<14}{age} s");
     }
-    let _ = writeln!(text, "\n{}", cluster.journal.last(SHOWN).join("\n"));
+    let _ = writeln!(text, "\n{}", cluster.journal.last(EVENTS_SHOWN).join("\n"));
     text + &summary(cluster)
 }
 

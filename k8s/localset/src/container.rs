@@ -15,7 +15,7 @@ use crate::sandbox::{Spec, User};
 /// A running container.
 pub(crate) struct Container {
     /// The `unshare` process, which exits when the pod's process does.
-    outside: Child,
+    unshare: Child,
 }
 
 impl Container {
@@ -31,17 +31,17 @@ impl Container {
         command.args(["unshare", "--mount", "--uts", "--ipc", "--pid", "--fork", "--kill-child=SIGKILL", "--"]);
         command.arg(std::env::current_exe()?).arg("sandbox").arg(file);
         command.stdin(Stdio::null()).stdout(log.try_clone()?).stderr(log).kill_on_drop(true);
-        Ok(Container { outside: command.spawn().context("cannot start `nsenter`")? })
+        Ok(Container { unshare: command.spawn().context("cannot start `nsenter`")? })
     }
 
     /// Waits until the container exits.
     pub(crate) async fn wait(&mut self) -> Result<ExitStatus> {
-        Ok(self.outside.wait().await?)
+        Ok(self.unshare.wait().await?)
     }
 
     /// The process id of `unshare`, which identifies the container to [`signal`].
-    pub(crate) fn number(&self) -> Option<u32> {
-        self.outside.id()
+    pub(crate) fn pid(&self) -> Option<u32> {
+        self.unshare.id()
     }
 }
 

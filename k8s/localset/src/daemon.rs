@@ -21,15 +21,15 @@ use tokio::net::{TcpStream, UnixListener};
 use tokio_util::task::TaskTracker;
 
 use crate::cluster::Cluster;
-use crate::command::Ask;
+use crate::command::Request;
 use crate::objects::Objects;
 use crate::services::front;
 
 /// How long the daemon may take to listen for commands.
-const PATIENCE: Duration = Duration::from_secs(20);
+const START_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// A command that runs this program in new Linux namespaces, with the same directory and these arguments.
-pub(crate) fn inside(dir: &Path, arguments: &[&str]) -> Result<Command> {
+pub(crate) fn in_namespaces(dir: &Path, arguments: &[&str]) -> Result<Command> {
     let mut command = Command::new("unshare");
     command.args([
         "--net",
@@ -52,16 +52,16 @@ fn socket(dir: &Path) -> PathBuf {
 
 /// Starts the daemon, which outlives this process and accepts clients on this host port.
 pub(crate) fn start(dir: &Path, port: u16) -> Result<()> {
-    let door =
+    let client_listener =
         TcpListener::bind((Ipv4Addr::LOCALHOST, port)).with_context(|| format!("cannot listen on port {port}"))?;
     // Remove the socket file that a killed daemon may have left.
     let _ = fs::remove_file(socket(dir));
     let log = File::create(dir.join("localset.log"))?;
-    let mut serve = inside(dir, &["serve"])?;
+    let mut serve = in_namespaces(dir, &["serve"])?;
     // A socket stays in the network namespace in which it was opened, so the daemon can accept host connections on it.
-    serve.stdin(Stdio::from(OwnedFd::from(door))).stdout(log.try_clone()?).stderr(log).process_group(0);
+    serve.stdin(Stdio::from(OwnedFd::from(client_listener))).stdout(log.try_clone()?).stderr(log).process_group(0);
     let mut child = serve.spawn().context("cannot start `unshare`")?;
-    for _ in 0..PATIENCE.as_millis() / 50 {
+    for _ in 0..START_TIMEOUT.as_millis() / 50 {
         if UnixStream::connect(socket(dir)).is_ok() {
             return Ok(());
         }
@@ -82,22 +82,22 @@ pub(crate) fn is_up(dir: &Path) -> bool {
 }
 
 /// Sends a command to the running cluster and returns its output.
-pub(crate) fn ask(dir: &Path, ask: &Ask) -> Result<String> {
+pub(crate) fn send(dir: &Path, request: &Request) -> Result<String> {
     let mut stream = UnixStream::connect(socket(dir)).context("no cluster runs here: start one with `up`")?;
-    stream.write_all(&[serde_json::to_vec(ask)?, b"\n".to_vec()].concat())?;
+    stream.write_all(&[serde_json::to_vec(request)?, b"\n".to_vec()].concat())?;
     let mut line = String::new();
     BufReader::new(stream).read_line(&mut line)?;
-    let answer: Result<String, String> = serde_json::from_str(&line).context("the cluster exited without a reply")?;
-    answer.map_err(anyhow::Error::msg)
+    let reply: Result<String, String> = serde_json::from_str(&line).context("the cluster exited without a reply")?;
+    reply.map_err(anyhow::Error::msg)
 }
 
 /// Runs the cluster until it receives the `down` command.
 pub(crate) async fn serve(dir: &Path) -> Result<()> {
     let objects = Objects::read(&fs::read_to_string(dir.join("objects.json"))?)?;
-    let door = std::io::stdin().as_fd().try_clone_to_owned()?;
+    let client_listener = std::io::stdin().as_fd().try_clone_to_owned()?;
     let cluster = Cluster::start(dir, objects, None).await?;
     let tasks = TaskTracker::new();
-    tasks.spawn_local(forward(TcpListener::from(door), cluster.clone()));
+    tasks.spawn_local(forward(TcpListener::from(client_listener), cluster.clone()));
     let listener = UnixListener::bind(socket(dir))?;
     let (done, mut over) = tokio::sync::mpsc::channel(1);
     loop {
@@ -105,7 +105,7 @@ pub(crate) async fn serve(dir: &Path) -> Result<()> {
             accepted = listener.accept() => {
                 let (cluster, done) = (cluster.clone(), done.clone());
                 tasks.spawn_local(async move {
-                    let last = converse(accepted?.0, &cluster).await?;
+                    let last = handle_command(accepted?.0, &cluster).await?;
                     if last {
                         done.send(()).await?;
                     }
@@ -118,24 +118,24 @@ pub(crate) async fn serve(dir: &Path) -> Result<()> {
 }
 
 /// Handles one command. Returns true if it was `down`.
-async fn converse(mut stream: tokio::net::UnixStream, cluster: &Rc<Cluster>) -> Result<bool> {
+async fn handle_command(mut stream: tokio::net::UnixStream, cluster: &Rc<Cluster>) -> Result<bool> {
     let mut line = String::new();
     if tokio::io::BufReader::new(&mut stream).read_line(&mut line).await? == 0 {
         return Ok(false);
     }
-    let ask: Ask = serde_json::from_str(&line)?;
-    let last = matches!(ask, Ask::Down);
-    let answer = ask.answer(cluster).await.map_err(|error| format!("{error:#}"));
-    stream.write_all(&[serde_json::to_vec(&answer)?, b"\n".to_vec()].concat()).await?;
+    let request: Request = serde_json::from_str(&line)?;
+    let last = matches!(request, Request::Down);
+    let reply = request.execute(cluster).await.map_err(|error| format!("{error:#}"));
+    stream.write_all(&[serde_json::to_vec(&reply)?, b"\n".to_vec()].concat()).await?;
     Ok(last)
 }
 
 /// Forwards connections from the host to the client service, like an external load balancer.
-async fn forward(door: TcpListener, cluster: Rc<Cluster>) -> Result<()> {
-    door.set_nonblocking(true)?;
-    let (door, tasks) = (tokio::net::TcpListener::from_std(door)?, TaskTracker::new());
+async fn forward(client_listener: TcpListener, cluster: Rc<Cluster>) -> Result<()> {
+    client_listener.set_nonblocking(true)?;
+    let (client_listener, tasks) = (tokio::net::TcpListener::from_std(client_listener)?, TaskTracker::new());
     loop {
-        let (mut client, _) = door.accept().await?;
+        let (mut client, _) = client_listener.accept().await?;
         let Some(address) = front(&cluster.objects()) else { continue };
         tasks.spawn_local(async move {
             let mut pod = TcpStream::connect(address).await?;

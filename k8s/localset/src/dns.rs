@@ -23,34 +23,34 @@ pub(crate) async fn open(address: Ipv4Addr) -> Result<UdpSocket> {
 
 /// Serves queries forever. `names` maps each query packet to its response.
 pub(crate) async fn serve(socket: UdpSocket, names: impl Fn(&[u8]) -> Option<Vec<u8>>) {
-    let mut question = [0; 1500];
+    let mut request = [0; 1500];
     loop {
-        if let Ok((length, from)) = socket.recv_from(&mut question).await
-            && let Some(answer) = names(&question[..length])
+        if let Ok((length, from)) = socket.recv_from(&mut request).await
+            && let Some(response) = names(&request[..length])
         {
             // The resolver retries if the response is lost.
-            let _ = socket.send_to(&answer, from).await;
+            let _ = socket.send_to(&response, from).await;
         }
     }
 }
 
 /// The response to one query packet; `None` if the packet is malformed.
-pub(crate) fn answer(names: &Names, question: &[u8]) -> Option<Vec<u8>> {
-    let question = Message::from_vec(question).ok()?;
-    let query = question.queries.first()?;
-    let mut answer = Message::response(question.metadata.id, OpCode::Query);
-    answer.metadata.authoritative = true;
-    answer.metadata.recursion_desired = question.metadata.recursion_desired;
-    answer.add_query(query.clone());
+pub(crate) fn respond(names: &Names, request: &[u8]) -> Option<Vec<u8>> {
+    let request = Message::from_vec(request).ok()?;
+    let query = request.queries.first()?;
+    let mut response = Message::response(request.metadata.id, OpCode::Query);
+    response.metadata.authoritative = true;
+    response.metadata.recursion_desired = request.metadata.recursion_desired;
+    response.add_query(query.clone());
     match names.get(query.name().to_ascii().to_lowercase().trim_end_matches('.')) {
         Some(addresses) if query.query_type() == RecordType::A => {
             let record = |address: &Ipv4Addr| Record::from_rdata(query.name().clone(), TTL, RData::A(A(*address)));
-            answer.add_answers(addresses.iter().map(record));
+            response.add_answers(addresses.iter().map(record));
         }
         Some(_) => {}
-        None => answer.metadata.response_code = ResponseCode::NXDomain,
+        None => response.metadata.response_code = ResponseCode::NXDomain,
     }
-    answer.to_vec().ok()
+    response.to_vec().ok()
 }
 
 #[cfg(test)]
@@ -59,20 +59,20 @@ mod tests {
     use hickory_proto::op::Query;
     use hickory_proto::rr::Name;
 
-    fn ask(name: &str, kind: RecordType) -> (ResponseCode, usize) {
+    fn resolve(name: &str, kind: RecordType) -> (ResponseCode, usize) {
         let names = Names::from([("a.svc".to_owned(), vec![Ipv4Addr::LOCALHOST, Ipv4Addr::BROADCAST])]);
-        let mut question = Message::query();
-        question.add_query(Query::query(Name::from_ascii(name).unwrap(), kind));
-        let answer = Message::from_vec(&answer(&names, &question.to_vec().unwrap()).unwrap()).unwrap();
-        assert_eq!(answer.metadata.id, question.metadata.id);
-        (answer.metadata.response_code, answer.answers.len())
+        let mut request = Message::query();
+        request.add_query(Query::query(Name::from_ascii(name).unwrap(), kind));
+        let response = Message::from_vec(&respond(&names, &request.to_vec().unwrap()).unwrap()).unwrap();
+        assert_eq!(response.metadata.id, request.metadata.id);
+        (response.metadata.response_code, response.answers.len())
     }
 
     #[test]
     fn a_known_name_has_its_addresses_an_unknown_one_does_not_exist() {
-        assert_eq!(ask("A.svc.", RecordType::A), (ResponseCode::NoError, 2));
-        assert_eq!(ask("a.svc.", RecordType::AAAA), (ResponseCode::NoError, 0));
-        assert_eq!(ask("b.svc.", RecordType::A), (ResponseCode::NXDomain, 0));
-        assert!(answer(&Names::new(), b"nonsense").is_none());
+        assert_eq!(resolve("A.svc.", RecordType::A), (ResponseCode::NoError, 2));
+        assert_eq!(resolve("a.svc.", RecordType::AAAA), (ResponseCode::NoError, 0));
+        assert_eq!(resolve("b.svc.", RecordType::A), (ResponseCode::NXDomain, 0));
+        assert!(respond(&Names::new(), b"nonsense").is_none());
     }
 }

@@ -30,7 +30,7 @@ impl Journal {
     }
 
     /// Records an event of the pod or component `who`.
-    pub(crate) fn say(&self, who: &str, what: &str) {
+    pub(crate) fn event(&self, who: &str, what: &str) {
         let entry = format!("{:7.1} s  {who}: {what}", self.begun.elapsed().as_secs_f64());
         println!("{entry}");
         let mut entries = self.entries.borrow_mut();
@@ -42,7 +42,7 @@ impl Journal {
 
     /// Records an event that must not occur in a correct run.
     pub(crate) fn fault(&self, who: &str, what: &str) {
-        self.say(who, &format!("FAULT: {what}"));
+        self.event(who, &format!("FAULT: {what}"));
         self.faults.borrow_mut().push(format!("{who}: {what}"));
     }
 

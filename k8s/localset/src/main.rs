@@ -3,7 +3,7 @@
 //! Reading order:
 //! - `api` and `objects` parse the manifests.
 //! - `controller`, `services`, `plan` and `probe` implement the decisions of Kubernetes.
-//! - `pod`, `container`, `sandbox`, `network`, `volumes`, `groups` and `dns` carry them out on this machine.
+//! - `pod`, `container`, `sandbox`, `network`, `volumes`, `cgroups` and `dns` carry them out on this machine.
 //! - `cluster` is the reconcile loop, and `command` and `daemon` control it.
 //!
 //! `cargo xtask localset` renders the manifests, builds the image and starts this program.
@@ -11,15 +11,15 @@
 //! Invariants: the manual lists the differences from Kubernetes; the exit code is 77 if this machine cannot run pods.
 
 mod api;
-mod arena;
 mod autoscaler;
+mod cgroups;
 mod cluster;
 mod command;
 mod container;
 mod controller;
 mod daemon;
 mod dns;
-mod groups;
+mod harness;
 mod http;
 mod journal;
 mod network;
@@ -40,8 +40,8 @@ use std::process::ExitCode;
 use anyhow::Result;
 use clap::{Parser, Subcommand};
 
-use arena::Crowd;
-use command::Ask;
+use command::Request;
+use harness::ClientLoad;
 use trial::Trial;
 
 /// The exit code that test runners interpret as "skipped".
@@ -70,13 +70,13 @@ enum Command {
         port: u16,
     },
     #[command(flatten)]
-    Ask(Ask),
+    Ask(Request),
     /// Perform operations on a cluster under client load, and check what the clients saw.
     Trial {
         /// The trials to run [default: all except `short`].
         names: Vec<Trial>,
         #[command(flatten)]
-        crowd: Crowd,
+        crowd: ClientLoad,
     },
     /// Check whether this machine can run pods.
     #[command(hide = true)]
@@ -86,7 +86,7 @@ enum Command {
     Act {
         name: Trial,
         #[command(flatten)]
-        crowd: Crowd,
+        crowd: ClientLoad,
     },
     /// Run the cluster daemon.
     #[command(hide = true)]
@@ -99,7 +99,7 @@ enum Command {
 fn main() -> ExitCode {
     let Cli { dir, command } = Cli::parse();
     if !matches!(command, Command::Sandbox { .. } | Command::Serve | Command::Act { .. })
-        && let Some(why) = network::lacking()
+        && let Some(why) = network::unsupported_reason()
     {
         println!("SKIPPED: {why}; nothing was tested");
         return ExitCode::from(EXIT_SKIPPED);
@@ -120,7 +120,7 @@ fn run(dir: &Path, command: Command) -> Result<bool> {
         Command::Check => Ok(true),
         Command::Sandbox { spec } => sandbox::enter(&spec).map(|never| match never {}),
         Command::Serve => block_on(daemon::serve(dir)),
-        Command::Act { name, crowd } => block_on(trial::act(dir, name, crowd)),
+        Command::Act { name, crowd } => block_on(trial::run_inside(dir, name, crowd)),
         Command::Trial { names, crowd } => trial::run(&dir.canonicalize()?, &names, crowd),
         Command::Up { scale, port } => {
             let dir = dir.canonicalize()?;
@@ -129,11 +129,11 @@ fn run(dir: &Path, command: Command) -> Result<bool> {
                 println!("clients connect to http://127.0.0.1:{port}");
             }
             let objects = std::fs::read_to_string(dir.join("objects.json"))?;
-            println!("{}", daemon::ask(&dir, &Ask::Apply { objects, replicas: scale })?);
+            println!("{}", daemon::send(&dir, &Request::Apply { objects, replicas: scale })?);
             Ok(true)
         }
-        Command::Ask(ask) => {
-            println!("{}", daemon::ask(dir, &ask)?);
+        Command::Ask(request) => {
+            println!("{}", daemon::send(dir, &request)?);
             Ok(true)
         }
     }
@@ -144,11 +144,11 @@ fn run(dir: &Path, command: Command) -> Result<bool> {
 fn block_on(work: impl Future<Output = Result<()>>) -> Result<bool> {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
     tokio::task::LocalSet::new().block_on(&runtime, async {
-        let mut told = tokio::signal::unix::signal(tokio::signal::unix::SignalKind::terminate())?;
+        let mut terminate = tokio::signal::unix::signal(tokio::signal::unix::SignalKind::terminate())?;
         tokio::select! {
             done = work => done.map(|()| true),
             _ = tokio::signal::ctrl_c() => Ok(false),
-            _ = told.recv() => Ok(false),
+            _ = terminate.recv() => Ok(false),
         }
     })
 }

@@ -16,7 +16,7 @@ const PROGRAMS: [(&str, &str); 5] =
     [("ip", "iproute2"), ("nft", "nftables"), ("unshare", "util-linux"), ("nsenter", "util-linux"), ("mount", "mount")];
 
 /// The reason why this machine cannot run pods; `None` if it can.
-pub(crate) fn lacking() -> Option<String> {
+pub(crate) fn unsupported_reason() -> Option<String> {
     if !rustix::process::geteuid().is_root() {
         return Some("creating the pods' namespaces needs root".to_owned());
     }
@@ -85,7 +85,7 @@ pub(crate) fn remove(space: &str) -> Result<()> {
 }
 
 /// Drops all packets between this pod and these addresses, in both directions. An empty list removes the partition.
-pub(crate) fn cut(space: &str, from: &[Ipv4Addr]) -> Result<()> {
+pub(crate) fn isolate(space: &str, from: &[Ipv4Addr]) -> Result<()> {
     let inside = |arguments: &[&str]| run("ip", &[&["netns", "exec", space, "nft"], arguments].concat());
     inside(&["flush ruleset"])?;
     if from.is_empty() {

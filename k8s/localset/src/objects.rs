@@ -84,13 +84,13 @@ impl Objects {
             config_maps,
             budget: of("PodDisruptionBudget").first().map(|budget| parse(budget)).transpose()?,
             autoscaler: of("HorizontalPodAutoscaler").first().map(|scaler| parse(scaler)).transpose()?,
-            not_run: NOT_RUN.iter().flat_map(|kind| of(kind)).map(shown).collect(),
+            not_run: NOT_RUN.iter().flat_map(|kind| of(kind)).map(kind_and_name).collect(),
             rendered: Vec::new(),
         };
         let known = ["StatefulSet", "ConfigMap", "Service", "PodDisruptionBudget", "HorizontalPodAutoscaler"];
         let known = |object: &&Value| known.iter().chain(&NOT_RUN).any(|kind| object["kind"] == **kind);
         if let Some(other) = rendered.iter().find(|object| !known(object)) {
-            bail!("localset does not know how to run `{}`", shown(other));
+            bail!("localset does not know how to run `{}`", kind_and_name(other));
         }
         Ok(Objects { rendered, ..objects })
     }
@@ -143,14 +143,14 @@ fn revision(set: &Value) -> Result<Revision> {
 }
 
 fn parse<T: DeserializeOwned>(object: &Value) -> Result<T> {
-    serde_json::from_value(object.clone()).with_context(|| shown(object))
+    serde_json::from_value(object.clone()).with_context(|| kind_and_name(object))
 }
 
 fn name(object: &Value) -> String {
     object["metadata"]["name"].as_str().unwrap_or_default().to_owned()
 }
 
-fn shown(object: &Value) -> String {
+fn kind_and_name(object: &Value) -> String {
     format!("{} {}", object["kind"].as_str().unwrap_or("(no kind)"), name(object))
 }
 
@@ -209,7 +209,7 @@ pub(crate) mod tests {
     }
 
     #[test]
-    fn what_is_not_run_is_named_and_what_is_unknown_is_refused() {
+    fn ignored_objects_are_listed_and_unknown_ones_are_refused() {
         assert_eq!(objects().not_run, ["NetworkPolicy starling"]);
         let mut more = rendered();
         more.push(json!({"kind": "Deployment", "metadata": {"name": "x"}}));

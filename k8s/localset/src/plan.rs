@@ -50,18 +50,18 @@ pub(crate) struct Identity<'a> {
 pub(crate) fn environment(
     container: &Container,
     image: &ImageConfig,
-    who: Identity<'_>,
+    identity: Identity<'_>,
 ) -> Result<Vec<(String, String)>> {
     let of_image = image.env.iter().filter_map(|variable| variable.split_once('='));
     let mut set: BTreeMap<String, String> = of_image.map(|(name, value)| (name.to_owned(), value.to_owned())).collect();
-    set.insert("HOSTNAME".to_owned(), who.name.to_owned());
+    set.insert("HOSTNAME".to_owned(), identity.name.to_owned());
     for variable in &container.env {
         let value = match (&variable.value, &variable.value_from) {
             (Some(value), None) => expand(value, &set),
             (None, Some(from)) => match from.field_ref.field_path.as_str() {
-                "metadata.name" => who.name.to_owned(),
+                "metadata.name" => identity.name.to_owned(),
                 "metadata.namespace" => NAMESPACE.to_owned(),
-                "status.podIP" => who.address.to_string(),
+                "status.podIP" => identity.address.to_string(),
                 other => bail!("localset does not know the field `{other}` of a pod"),
             },
             _ => String::new(),
@@ -136,10 +136,10 @@ mod tests {
     }
 
     #[test]
-    fn a_process_starts_with_what_image_and_manifest_say() {
+    fn the_environment_and_command_come_from_image_and_manifest() {
         let objects = objects();
-        let who = Identity { name: "starling-1", address: Ipv4Addr::new(10, 0, 0, 7) };
-        let set = environment(objects.revision.container(), &image(), who).unwrap();
+        let identity = Identity { name: "starling-1", address: Ipv4Addr::new(10, 0, 0, 7) };
+        let set = environment(objects.revision.container(), &image(), identity).unwrap();
         let expected = [
             ("AT", "10.0.0.7:3002 $(NOT_YET) $(POD_IP)"),
             ("HOSTNAME", "starling-1"),
@@ -152,7 +152,7 @@ mod tests {
     }
 
     #[test]
-    fn the_image_says_whom_it_runs_as_unless_the_manifest_does() {
+    fn the_user_comes_from_the_image_unless_the_manifest_sets_one() {
         let objects = objects();
         assert_eq!(user(&objects.revision, &image()).unwrap(), User { uid: 10001, gid: 10001, groups: vec![] });
         assert!(user(&objects.revision, &ImageConfig { user: "nobody".to_owned(), ..image() }).is_err());

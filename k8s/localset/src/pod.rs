@@ -16,9 +16,9 @@ use tokio::time::{Instant, sleep, timeout, timeout_at};
 use tokio_util::sync::CancellationToken;
 
 use crate::api::Port;
+use crate::cgroups::Group;
 use crate::container::{self, Container};
-use crate::groups::Group;
-use crate::http::{self, Answer};
+use crate::http::{self, Response};
 use crate::journal::Journal;
 use crate::network;
 use crate::objects::Revision;
@@ -33,7 +33,7 @@ const STEADY: Duration = Duration::from_secs(600);
 /// The time that a process gets after SIGTERM even if `preStop` used the whole grace period.
 const LEAST_GRACE: Duration = Duration::from_secs(2);
 /// The timeout of a request to the admin port.
-const ANSWER_PATIENCE: Duration = Duration::from_secs(5);
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
 /// The name of the container port that serves metrics.
 const ADMIN: &str = "admin";
 
@@ -51,24 +51,24 @@ pub(crate) struct Pod {
     pub(crate) ready_since: Cell<Option<Instant>>,
     pub(crate) restarts: Cell<u32>,
     /// Cancelled when the pod is deleted.
-    pub(crate) ending: CancellationToken,
+    pub(crate) terminating: CancellationToken,
     /// Whether the pod has terminated and only its volumes remain.
-    pub(crate) over: Cell<bool>,
+    pub(crate) terminated: Cell<bool>,
     /// The id of the running container, for [`container::signal`].
     process: Cell<Option<u32>>,
     /// Whether a trial or command killed the process on purpose, so that its exit is not a fault.
-    struck: Cell<bool>,
+    exit_expected: Cell<bool>,
 }
 
 /// The reason why a container stops running.
 enum Halt {
-    Ended(ExitStatus),
+    Exited(ExitStatus),
     Unhealthy(String),
     Deleted,
 }
 
 impl Pod {
-    /// Creates a pod. [`Pod::live`] runs it.
+    /// Creates a pod. [`Pod::supervise`] runs it.
     pub(crate) fn new(
         name: String,
         ordinal: u32,
@@ -87,24 +87,24 @@ impl Pod {
             created: Instant::now(),
             ready_since: Cell::default(),
             restarts: Cell::default(),
-            ending: CancellationToken::new(),
-            over: Cell::default(),
+            terminating: CancellationToken::new(),
+            terminated: Cell::default(),
             process: Cell::default(),
-            struck: Cell::default(),
+            exit_expected: Cell::default(),
         }
     }
 
     /// Sends SIGKILL to the pod's process to simulate a crash.
-    pub(crate) fn strike(&self) {
-        self.expect_end();
+    pub(crate) fn kill(&self) {
+        self.expect_exit();
         if let Some(process) = self.process.get() {
             container::signal(process, Signal::KILL);
         }
     }
 
     /// Marks the next exit of the process as intended, so that it is not a fault.
-    pub(crate) fn expect_end(&self) {
-        self.struck.set(true);
+    pub(crate) fn expect_exit(&self) {
+        self.exit_expected.set(true);
     }
 
     /// The `/proc` directory of the pod's process.
@@ -113,9 +113,9 @@ impl Pod {
     }
 
     /// Sends a GET to the pod's admin port; `None` if there is no response.
-    pub(crate) async fn get(&self, path: &str) -> Option<Answer> {
+    pub(crate) async fn get(&self, path: &str) -> Option<Response> {
         let port = self.revision.port(&Port::Name(ADMIN.to_owned()))?;
-        timeout(ANSWER_PATIENCE, http::get(SocketAddr::from((self.address, port)), path)).await.ok()?.ok()
+        timeout(REQUEST_TIMEOUT, http::get(SocketAddr::from((self.address, port)), path)).await.ok()?.ok()
     }
 
     /// Runs a program of its image beside its process, as `kubectl exec` does.
@@ -125,16 +125,16 @@ impl Pod {
     }
 
     /// Runs the pod until it is deleted and its process has exited. `folder` receives its specification and log.
-    pub(crate) async fn live(&self, spec: Spec, folder: PathBuf, journal: &Journal) {
+    pub(crate) async fn supervise(&self, spec: Spec, folder: PathBuf, journal: &Journal) {
         if let Err(error) = self.run(&spec, &folder, journal).await {
             journal.fault(&self.name, &format!("{error:#}"));
-            self.ending.cancelled().await;
+            self.terminating.cancelled().await;
         }
         if let Err(error) = network::remove(&self.name) {
             journal.fault(&self.name, &format!("{error:#}"));
         }
         self.group.iter().for_each(Group::remove);
-        self.over.set(true);
+        self.terminated.set(true);
     }
 
     async fn run(&self, spec: &Spec, folder: &Path, journal: &Journal) -> Result<()> {
@@ -143,7 +143,7 @@ impl Pod {
         loop {
             let begun = Instant::now();
             let mut container = Container::start(spec, &self.name, folder)?;
-            self.process.set(container.number());
+            self.process.set(container.pid());
             let halt = self.watch(&mut container, journal).await?;
             self.ready_since.set(None);
             match halt {
@@ -152,10 +152,10 @@ impl Pod {
                     journal.fault(&self.name, &format!("{why}; restarting the container"));
                     self.stop(&mut container, journal).await?;
                 }
-                Halt::Ended(status) if self.struck.take() => {
-                    journal.say(&self.name, &format!("killed on purpose: {status}"))
+                Halt::Exited(status) if self.exit_expected.take() => {
+                    journal.event(&self.name, &format!("killed on purpose: {status}"))
                 }
-                Halt::Ended(status) => {
+                Halt::Exited(status) => {
                     journal.fault(&self.name, &format!("exited unexpectedly: {status}; {}", tail(folder)));
                 }
             }
@@ -165,10 +165,10 @@ impl Pod {
             if begun.elapsed() >= STEADY {
                 pause = BACK_OFF;
             } else if restarts > 1 {
-                journal.say(&self.name, &format!("restarting in {} s", pause.as_secs()));
+                journal.event(&self.name, &format!("restarting in {} s", pause.as_secs()));
                 tokio::select! {
                     () = sleep(pause) => {}
-                    () = self.ending.cancelled() => return Ok(()),
+                    () = self.terminating.cancelled() => return Ok(()),
                 }
                 pause = (pause * 2).min(BACK_OFF_MAX);
             }
@@ -181,12 +181,12 @@ impl Pod {
             self.ready_since.set(ready.then(Instant::now));
             let after = self.created.elapsed().as_secs_f64();
             let what = if ready { format!("ready {after:.1} s after its creation") } else { "not ready".to_owned() };
-            journal.say(&self.name, &what);
+            journal.event(&self.name, &what);
         };
         tokio::select! {
             biased;
-            () = self.ending.cancelled() => Ok(Halt::Deleted),
-            status = container.wait() => Ok(Halt::Ended(status?)),
+            () = self.terminating.cancelled() => Ok(Halt::Deleted),
+            status = container.wait() => Ok(Halt::Exited(status?)),
             why = probes.watch(ready) => Ok(Halt::Unhealthy(why)),
         }
     }
@@ -203,19 +203,19 @@ impl Pod {
             }
         }
         let term = Instant::now();
-        container.number().into_iter().for_each(|process| container::signal(process, Signal::TERM));
+        container.pid().into_iter().for_each(|process| container::signal(process, Signal::TERM));
         match timeout_at(deadline.max(term + LEAST_GRACE), container.wait()).await {
             Ok(status) => {
                 let status = status?;
                 let took = format!("{:.1} s after SIGTERM: {status}", term.elapsed().as_secs_f64());
                 if status.success() {
-                    journal.say(&self.name, &format!("exited {took}"));
+                    journal.event(&self.name, &format!("exited {took}"));
                 } else {
                     journal.fault(&self.name, &format!("exited with an error {took}"));
                 }
             }
             Err(_) => {
-                container.number().into_iter().for_each(|process| container::signal(process, Signal::KILL));
+                container.pid().into_iter().for_each(|process| container::signal(process, Signal::KILL));
                 container.wait().await?;
                 let grace = pod.termination_grace_period_seconds;
                 journal.fault(&self.name, &format!("SIGKILL was needed after the grace period of {grace} s"));

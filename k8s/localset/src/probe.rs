@@ -14,17 +14,17 @@ use crate::objects::Revision;
 
 /// The state of one probe, and the count of consecutive results that contradict it.
 #[derive(Debug)]
-pub(crate) struct Gauge {
+pub(crate) struct ProbeState {
     good: bool,
     against: u32,
     failures_max: u32,
     successes_min: u32,
 }
 
-impl Gauge {
+impl ProbeState {
     /// Creates a probe state that starts as `good`.
-    fn new(probe: &Probe, good: bool) -> Gauge {
-        Gauge { good, against: 0, failures_max: probe.failure_threshold, successes_min: probe.success_threshold }
+    fn new(probe: &Probe, good: bool) -> ProbeState {
+        ProbeState { good, against: 0, failures_max: probe.failure_threshold, successes_min: probe.success_threshold }
     }
 
     /// Records a result. Returns the new state if it changed.
@@ -55,8 +55,8 @@ impl Probes<'_> {
         let container = self.revision.container();
         if let Some(probe) = &container.startup_probe {
             // The startup probe ends at its first success, or when the failure threshold is reached.
-            let mut failures = Gauge::new(probe, true);
-            let started = self.ask(probe, |passed| if passed { Some(true) } else { failures.handle(false) }).await;
+            let mut failures = ProbeState::new(probe, true);
+            let started = self.poll(probe, |passed| if passed { Some(true) } else { failures.handle(false) }).await;
             if !started {
                 return format!("the startup probe failed {} times", probe.failure_threshold);
             }
@@ -66,17 +66,17 @@ impl Probes<'_> {
                 ready(true);
                 return std::future::pending().await;
             };
-            let mut gauge = Gauge::new(probe, false);
-            self.ask(probe, |passed| {
-                gauge.handle(passed).into_iter().for_each(&ready);
+            let mut state = ProbeState::new(probe, false);
+            self.poll(probe, |passed| {
+                state.handle(passed).into_iter().for_each(&ready);
                 None
             })
             .await
         };
         let liveness = async {
             let Some(probe) = &container.liveness_probe else { return std::future::pending().await };
-            let mut gauge = Gauge::new(probe, true);
-            self.ask(probe, |passed| gauge.handle(passed).filter(|alive| !alive)).await;
+            let mut state = ProbeState::new(probe, true);
+            self.poll(probe, |passed| state.handle(passed).filter(|alive| !alive)).await;
             format!("the liveness probe failed {} times", probe.failure_threshold)
         };
         tokio::select! {
@@ -86,17 +86,17 @@ impl Probes<'_> {
     }
 
     /// Probes at the configured period until `decide` returns a verdict.
-    async fn ask(&self, probe: &Probe, mut judge: impl FnMut(bool) -> Option<bool>) -> bool {
+    async fn poll(&self, probe: &Probe, mut decide: impl FnMut(bool) -> Option<bool>) -> bool {
         let first = Instant::now() + Duration::from_secs(probe.initial_delay_seconds);
         let mut turn = interval_at(first, Duration::from_secs(probe.period_seconds.max(1)));
         turn.set_missed_tick_behavior(MissedTickBehavior::Delay);
         loop {
             turn.tick().await;
             let port = self.revision.port(&probe.http_get.port).unwrap_or(0);
-            let question = http::get(SocketAddr::from((self.address, port)), &probe.http_get.path);
-            let answer = timeout(Duration::from_secs(probe.timeout_seconds.max(1)), question).await;
-            let passed = matches!(answer, Ok(Ok(answer)) if (200..400).contains(&answer.status));
-            if let Some(verdict) = judge(passed) {
+            let request = http::get(SocketAddr::from((self.address, port)), &probe.http_get.path);
+            let response = timeout(Duration::from_secs(probe.timeout_seconds.max(1)), request).await;
+            let passed = matches!(response, Ok(Ok(response)) if (200..400).contains(&response.status));
+            if let Some(verdict) = decide(passed) {
                 return verdict;
             }
         }
@@ -108,12 +108,12 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_state_changes_after_enough_answers_in_a_row() {
-        let mut gauge = Gauge { good: true, against: 0, failures_max: 3, successes_min: 1 };
-        let said: Vec<Option<bool>> =
-            [false, false, true, false, false, false, false, true].map(|passed| gauge.handle(passed)).into();
+    fn a_state_changes_after_enough_consecutive_results() {
+        let mut state = ProbeState { good: true, against: 0, failures_max: 3, successes_min: 1 };
+        let changes: Vec<Option<bool>> =
+            [false, false, true, false, false, false, false, true].map(|passed| state.handle(passed)).into();
         let mut expected = vec![None; 8];
         (expected[5], expected[7]) = (Some(false), Some(true));
-        assert_eq!(said, expected);
+        assert_eq!(changes, expected);
     }
 }

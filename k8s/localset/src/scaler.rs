@@ -10,25 +10,25 @@ use std::time::Duration;
 use anyhow::Result;
 use tokio::time::{Instant, sleep};
 
-use crate::autoscaler::{Memory, sum, wish};
+use crate::autoscaler::{History, recommend, sum};
 use crate::cluster::Cluster;
 use crate::objects::bytes;
 
 /// The default sync period of the Kubernetes autoscaler.
-const LOOK: Duration = Duration::from_secs(15);
+const SYNC_PERIOD: Duration = Duration::from_secs(15);
 
 /// Runs the autoscaler loop forever.
 pub(crate) async fn run(cluster: Rc<Cluster>) {
-    let mut memory = Memory::default();
+    let mut history = History::default();
     loop {
-        sleep(LOOK).await;
-        if let Err(error) = look(&cluster, &mut memory).await {
-            cluster.journal.say("autoscaler", &format!("{error:#}"));
+        sleep(SYNC_PERIOD).await;
+        if let Err(error) = sync(&cluster, &mut history).await {
+            cluster.journal.event("autoscaler", &format!("{error:#}"));
         }
     }
 }
 
-async fn look(cluster: &Cluster, memory: &mut Memory) -> Result<()> {
+async fn sync(cluster: &Cluster, history: &mut History) -> Result<()> {
     let objects = cluster.objects();
     let Some(scaler) = &objects.autoscaler else { return Ok(()) };
     let replicas = cluster.replicas();
@@ -41,29 +41,29 @@ async fn look(cluster: &Cluster, memory: &mut Memory) -> Result<()> {
         let (name, target) = (&metric.pods.metric.name, &metric.pods.target.average_value);
         let target = bytes(target).and_then(|target| u32::try_from(target).ok()).map_or(0.0, f64::from);
         let values: Vec<f64> = read(cluster, name).await.into_values().collect();
-        let wish = wish(replicas, &values, target);
+        let recommended = recommend(replicas, &values, target);
         let total: f64 = values.iter().sum();
-        let said = format!(
-            "{total} {name} on {} of {replicas} pods, target {target} each: {wish} pods recommended",
+        let message = format!(
+            "{total} {name} on {} of {replicas} pods, target {target} each: {recommended} pods recommended",
             values.len()
         );
-        cluster.journal.say("autoscaler", &said);
-        wanted = wanted.max(wish);
+        cluster.journal.event("autoscaler", &message);
+        wanted = wanted.max(recommended);
     }
     // A manual change during the reads takes precedence, and the values describe another set of pods.
     if cluster.replicas() != replicas {
         return Ok(());
     }
-    cluster.scale(memory.decide(&scaler.spec, replicas, wanted, Instant::now()));
+    cluster.scale(history.decide(&scaler.spec, replicas, wanted, Instant::now()));
     Ok(())
 }
 
 /// A metric's value on each pod that replies, by ordinal. Terminating pods are skipped.
 pub(crate) async fn read(cluster: &Cluster, metric: &str) -> BTreeMap<u32, f64> {
     let mut values = BTreeMap::new();
-    for pod in cluster.pods().iter().filter(|pod| !pod.ending.is_cancelled()) {
-        if let Some(answer) = pod.get("/metrics").await.filter(|answer| answer.status == 200) {
-            values.insert(pod.ordinal, sum(&answer.body, metric));
+    for pod in cluster.pods().iter().filter(|pod| !pod.terminating.is_cancelled()) {
+        if let Some(response) = pod.get("/metrics").await.filter(|response| response.status == 200) {
+            values.insert(pod.ordinal, sum(&response.body, metric));
         }
     }
     values

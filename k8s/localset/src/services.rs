@@ -20,7 +20,7 @@ pub(crate) struct Endpoint {
     pub(crate) name: String,
     pub(crate) address: Ipv4Addr,
     pub(crate) ready: bool,
-    pub(crate) ending: bool,
+    pub(crate) terminating: bool,
 }
 
 impl Service {
@@ -29,7 +29,7 @@ impl Service {
     }
 
     fn addresses(&self, pods: &[Endpoint]) -> Vec<Ipv4Addr> {
-        let taken = pods.iter().filter(|pod| !pod.ending && (pod.ready || self.spec.publish_not_ready_addresses));
+        let taken = pods.iter().filter(|pod| !pod.terminating && (pod.ready || self.spec.publish_not_ready_addresses));
         taken.map(|pod| pod.address).collect()
     }
 }
@@ -107,11 +107,11 @@ mod tests {
     use crate::objects::tests::objects;
 
     fn pods() -> Vec<Endpoint> {
-        let pod = |number: u8, ready, ending| Endpoint {
+        let pod = |number: u8, ready, terminating| Endpoint {
             name: format!("starling-{number}"),
             address: Ipv4Addr::new(10, 0, 0, number),
             ready,
-            ending,
+            terminating,
         };
         vec![pod(0, true, false), pod(1, false, false), pod(2, true, true), pod(3, true, false)]
     }

@@ -15,11 +15,11 @@ use anyhow::{Result, bail};
 use clap::ValueEnum;
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
-use crate::arena::Crowd;
 use crate::daemon;
+use crate::harness::ClientLoad;
 
 /// The timeout for events that normally take seconds.
-const WATCH: Duration = Duration::from_secs(30);
+const EVENT_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// The trials, in the order in which they run.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
@@ -59,15 +59,15 @@ impl Trial {
 }
 
 /// Runs these trials, or all except the short one. Returns true if each passed.
-pub(crate) fn run(dir: &Path, names: &[Trial], crowd: Crowd) -> Result<bool> {
+pub(crate) fn run(dir: &Path, names: &[Trial], load: ClientLoad) -> Result<bool> {
     let all = Trial::value_variants().iter().filter(|trial| **trial != Trial::Short);
     let chosen: Vec<Trial> = if names.is_empty() { all.copied().collect() } else { names.to_vec() };
     let mut failed = Vec::new();
     for trial in &chosen {
         println!("=== {}", trial.name());
-        let mut inside = daemon::inside(dir, &["act", &trial.name()])?;
-        inside.args([format!("--clients={}", crowd.clients), format!("--rate={}", crowd.rate)]);
-        inside.arg(format!("--pause-max={}", crowd.pause_max));
+        let mut inside = daemon::in_namespaces(dir, &["act", &trial.name()])?;
+        inside.args([format!("--clients={}", load.clients), format!("--rate={}", load.rate)]);
+        inside.arg(format!("--pause-max={}", load.pause_max));
         if !inside.status()?.success() {
             failed.push(trial.name());
         }
@@ -80,28 +80,28 @@ pub(crate) fn run(dir: &Path, names: &[Trial], crowd: Crowd) -> Result<bool> {
 }
 
 /// Runs one trial. This process must be in its own Linux namespaces.
-pub(crate) async fn act(dir: &Path, trial: Trial, crowd: Crowd) -> Result<()> {
+pub(crate) async fn run_inside(dir: &Path, trial: Trial, load: ClientLoad) -> Result<()> {
     // Every client needs a file descriptor.
     let files = getrlimit(Resource::Nofile);
     setrlimit(Resource::Nofile, Rlimit { current: files.maximum, ..files })?;
     let passed = match trial {
         // The short trial runs with debug builds on a busy machine, so its load is small and its pause limit high.
         Trial::Short => {
-            let few = Crowd { clients: crowd.clients.min(100), rate: crowd.rate.min(50), pause_max: 10_000, ..crowd };
+            let few = ClientLoad { clients: load.clients.min(100), rate: load.rate.min(50), pause_max: 10_000, ..load };
             scaling::short(dir, few).await
         }
-        Trial::Cold => scaling::cold(dir, crowd).await,
-        Trial::Scale => scaling::scale(dir, crowd).await,
-        Trial::Roll => scaling::roll(dir, crowd).await,
-        Trial::Kill => faults::kill(dir, crowd).await,
-        Trial::Memory => faults::memory(dir, crowd).await,
-        Trial::Cut => faults::cut(dir, crowd).await,
-        Trial::Redis => faults::redis(dir, crowd).await,
-        Trial::Certificate => settings::certificate(dir, crowd).await,
-        Trial::Reload => settings::reload(dir, crowd).await,
-        Trial::Grace => settings::grace(dir, crowd).await,
-        Trial::Hpa => scaling::hpa(dir, crowd).await,
-        Trial::Image => image::run(dir, crowd).await,
+        Trial::Cold => scaling::cold(dir, load).await,
+        Trial::Scale => scaling::scale(dir, load).await,
+        Trial::Roll => scaling::roll(dir, load).await,
+        Trial::Kill => faults::kill(dir, load).await,
+        Trial::Memory => faults::memory(dir, load).await,
+        Trial::Cut => faults::partition(dir, load).await,
+        Trial::Redis => faults::redis(dir, load).await,
+        Trial::Certificate => settings::certificate(dir, load).await,
+        Trial::Reload => settings::reload(dir, load).await,
+        Trial::Grace => settings::grace(dir, load).await,
+        Trial::Hpa => scaling::hpa(dir, load).await,
+        Trial::Image => image::run(dir, load).await,
     };
     if passed? { Ok(()) } else { bail!("a check failed") }
 }

@@ -31,7 +31,7 @@ impl Store {
     }
 
     /// Removes all claims.
-    pub(crate) fn forget_claims(&self) -> io::Result<()> {
+    pub(crate) fn delete_claims(&self) -> io::Result<()> {
         let claims = self.dir.join("claims");
         if claims.exists() { fs::remove_dir_all(claims) } else { Ok(()) }
     }
@@ -49,7 +49,7 @@ impl Store {
         for mount in &revision.container().volume_mounts {
             let from = if claims.iter().any(|claim| claim.metadata.name == mount.name) {
                 let folder = self.claim(&mount.name, pod);
-                own(&folder, group).with_context(|| format!("cannot create {}", folder.display()))?;
+                create_for_group(&folder, group).with_context(|| format!("cannot create {}", folder.display()))?;
                 folder
             } else {
                 let folder = self.dir.join("pods").join(pod).join("volumes").join(&mount.name);
@@ -83,7 +83,7 @@ impl Store {
 }
 
 /// Creates a folder that this group can write to.
-fn own(folder: &Path, group: Option<u32>) -> io::Result<()> {
+fn create_for_group(folder: &Path, group: Option<u32>) -> io::Result<()> {
     fs::create_dir_all(folder)?;
     chown(folder, None, group)?;
     fs::set_permissions(folder, fs::Permissions::from_mode(0o2775))

@@ -2,23 +2,23 @@
 //!
 //! The servers, the broker and the generator share the machine.
 
-use super::contest::{CORES, CPU, Contest, Figure, LOST, P50, P99, RATE, REORDERED, Scenario, Sharing};
 use super::peers::{EMIT, Peer, Program};
-use super::trio;
+use super::suite::{CORES, CPU, LOST, Metric, P50, P99, RATE, REORDERED, Scenario, Sharing, Suite};
+use super::three_servers;
 
 const SOCKET_IO: &str = "socket.io, Redis";
 const SOCKETIOXIDE: &str = "socketioxide, Redis";
 const NATS: &str = "nats";
 const STARLING: &str = "starling";
 
-const LOCAL: Figure = Figure { heading: "p99 ms on the publisher's server", place: "/step/latency/local/p99_ms" };
-const REMOTE: Figure = Figure { heading: "on another", place: "/step/latency/remote/p99_ms" };
-const ORDERS: Figure = Figure { heading: "orders", place: "/step/orders" };
-const MESH: Figure = Figure { heading: "mesh CPU µs per message", place: "/mesh/message_us" };
-const IDLE_MESH: Figure = Figure { heading: "µs/s when idle", place: "/mesh/idle_us" };
-const STEADY: &[Figure] = &[P50, P99, LOCAL, REMOTE, CPU, LOST, ORDERS, MESH, IDLE_MESH];
+const LOCAL: Metric = Metric { heading: "p99 ms on the publisher's server", pointer: "/step/latency/local/p99_ms" };
+const REMOTE: Metric = Metric { heading: "on another", pointer: "/step/latency/remote/p99_ms" };
+const ORDERS: Metric = Metric { heading: "orders", pointer: "/step/orders" };
+const MESH: Metric = Metric { heading: "mesh CPU µs per message", pointer: "/mesh/message_us" };
+const IDLE_MESH: Metric = Metric { heading: "µs/s when idle", pointer: "/mesh/idle_us" };
+const STEADY: &[Metric] = &[P50, P99, LOCAL, REMOTE, CPU, LOST, ORDERS, MESH, IDLE_MESH];
 
-pub(super) static CONTEST: Contest = Contest {
+pub(super) static SUITE: Suite = Suite {
     title: "Cluster benchmarks",
     about: "Three servers, their Redis if they need one, and the load generator share one machine. The members of \
             one room and three publishers are spread over the servers. `starling` replicates every message. `orders` \
@@ -30,14 +30,14 @@ pub(super) static CONTEST: Contest = Contest {
     peers: PEERS,
     ratios: &[(STARLING, SOCKET_IO), (STARLING, SOCKETIOXIDE), (STARLING, NATS)],
     generator_core: None,
-    start: trio::start,
+    start: three_servers::start,
 };
 
 const PEERS: &[Peer] = &[
-    Peer { name: SOCKET_IO, program: Program::SocketIo, talk: EMIT, options: &[] },
-    Peer { name: SOCKETIOXIDE, program: Program::Rust("socketioxide-peer"), talk: EMIT, options: &[] },
-    Peer { name: NATS, program: Program::Nats, talk: &["--dialect", "nats"], options: &[] },
-    Peer { name: STARLING, program: Program::Ours, talk: &[], options: &[] },
+    Peer { name: SOCKET_IO, program: Program::SocketIo, generator_options: EMIT, options: &[] },
+    Peer { name: SOCKETIOXIDE, program: Program::Rust("socketioxide-peer"), generator_options: EMIT, options: &[] },
+    Peer { name: NATS, program: Program::Nats, generator_options: &["--dialect", "nats"], options: &[] },
+    Peer { name: STARLING, program: Program::Starling, generator_options: &[], options: &[] },
 ];
 
 const SCENARIOS: &[Scenario] = &[
@@ -47,7 +47,7 @@ const SCENARIOS: &[Scenario] = &[
         peers: &[],
         sharing: Sharing::Alone,
         load: &["run", "broadcast", "--members", "3000", "--publishers", "3", "--rate", "10", "--duration", "8s"],
-        figures: STEADY,
+        metrics: STEADY,
     },
     Scenario {
         name: "100 a second",
@@ -55,7 +55,7 @@ const SCENARIOS: &[Scenario] = &[
         peers: &[],
         sharing: Sharing::Alone,
         load: &["run", "broadcast", "--members", "3000", "--publishers", "3", "--rate", "100", "--duration", "8s"],
-        figures: STEADY,
+        metrics: STEADY,
     },
     Scenario {
         name: "saturated",
@@ -74,6 +74,6 @@ const SCENARIOS: &[Scenario] = &[
             "--duration",
             "6s",
         ],
-        figures: &[RATE, CPU, CORES, LOST, REORDERED, ORDERS],
+        metrics: &[RATE, CPU, CORES, LOST, REORDERED, ORDERS],
     },
 ];

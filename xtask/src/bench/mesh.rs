@@ -2,7 +2,7 @@
 //!
 //! Invariant: the cost per message is the threads' CPU time under load minus their idle CPU time.
 
-use super::peers::Team;
+use super::peers::Deployment;
 use crate::clock;
 use anyhow::{Context, Result};
 use serde_json::{Value, json};
@@ -20,24 +20,24 @@ pub(super) struct Mesh {
 
 impl Mesh {
     /// Samples the idle nodes and starts the measurement.
-    pub(super) fn watch(team: &Team) -> Result<Mesh> {
-        let (before, begin) = (used_ns(team)?, clock::now());
+    pub(super) fn watch(deployment: &Deployment) -> Result<Mesh> {
+        let (before, begin) = (used_ns(deployment)?, clock::now());
         std::thread::sleep(IDLE);
-        let (from_ns, from) = (used_ns(team)?, clock::now());
+        let (from_ns, from) = (used_ns(deployment)?, clock::now());
         Ok(Mesh { idle_ns_per_s: (from_ns - before) as f64 / (from - begin).as_secs_f64(), from_ns, from })
     }
 
     /// Returns the CPU microseconds per message since the start, and per second of an idle node.
-    pub(super) fn figures(&self, team: &Team, messages: f64) -> Result<Value> {
+    pub(super) fn results(&self, deployment: &Deployment, messages: f64) -> Result<Value> {
         let idle_ns = self.idle_ns_per_s * self.from.elapsed().as_secs_f64();
-        let busy_ns = ((used_ns(team)? - self.from_ns) as f64 - idle_ns).max(0.0);
-        let nodes = team.pids().count().max(1) as f64;
+        let busy_ns = ((used_ns(deployment)? - self.from_ns) as f64 - idle_ns).max(0.0);
+        let nodes = deployment.pids().count().max(1) as f64;
         Ok(json!({ "message_us": busy_ns / 1e3 / messages.max(1.0), "idle_us": self.idle_ns_per_s / 1e3 / nodes }))
     }
 }
 
-fn used_ns(team: &Team) -> Result<u64> {
-    team.pids().map(|pid| thread_ns(&pid, "mesh")).sum()
+fn used_ns(deployment: &Deployment) -> Result<u64> {
+    deployment.pids().map(|pid| thread_ns(&pid, "mesh")).sum()
 }
 
 fn thread_ns(pid: &str, name: &str) -> Result<u64> {

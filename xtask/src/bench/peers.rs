@@ -21,7 +21,7 @@ pub(super) const EMIT: &[&str] = &["--dialect", "emit:join,publish"];
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Program {
     /// Starling.
-    Ours,
+    Starling,
     /// A binary of the workspace `xtask/peers`.
     Rust(&'static str),
     /// The Socket.IO server for Node.js.
@@ -37,20 +37,20 @@ pub(super) struct Peer {
     pub(super) name: &'static str,
     pub(super) program: Program,
     /// The generator options for this server.
-    pub(super) talk: &'static [&'static str],
+    pub(super) generator_options: &'static [&'static str],
     /// Additional arguments for the server.
     pub(super) options: &'static [&'static str],
 }
 
 /// The running processes of a peer.
-pub(super) struct Team {
+pub(super) struct Deployment {
     /// The servers to which clients connect.
     pub(super) servers: Vec<Server>,
     /// The broker to which the servers connect, if they need one.
     pub(super) broker: Option<Server>,
 }
 
-impl Team {
+impl Deployment {
     /// The ids of all processes whose CPU time and memory are measured.
     pub(super) fn pids(&self) -> impl Iterator<Item = String> {
         self.servers.iter().chain(&self.broker).map(Server::pid)
@@ -60,11 +60,11 @@ impl Team {
 impl Program {
     /// The program's name and version; `None` for programs whose code is all in this tree.
     pub(super) fn version(self) -> Result<Option<String>> {
-        let said = |program: &OsStr| {
+        let version_of = |program: &OsStr| {
             Ok::<_, anyhow::Error>(run::output(run::command(program).arg("--version"))?.trim().to_owned())
         };
         Ok(match self {
-            Program::Ours | Program::Rust("floor") => None,
+            Program::Starling | Program::Rust("floor") => None,
             Program::Rust(_) => {
                 let version =
                     pinned(&run::root().join("xtask/peers/Cargo.lock"), "name = \"socketioxide\"\nversion = \"")?;
@@ -72,26 +72,26 @@ impl Program {
             }
             Program::SocketIo => {
                 let version = pinned(&install::e2e().join("package.json"), "\"socket.io\": \"")?;
-                Some(format!("socket.io {version} on Node.js {}", said("node".as_ref())?))
+                Some(format!("socket.io {version} on Node.js {}", version_of("node".as_ref())?))
             }
             Program::UWebSockets => {
                 Some(format!("socketify {}", pinned(&uwebsockets_folder().join("requirements.txt"), "socketify==")?))
             }
-            Program::Nats => Some(said(install::nats()?.as_ref())?.replace(':', "")),
+            Program::Nats => Some(version_of(install::nats()?.as_ref())?.replace(':', "")),
         })
     }
 
     /// The command that serves clients at this port.
     pub(super) fn command(self, core: Option<&str>, binaries: &Path, port: u16) -> Result<Command> {
         let mut command = match self {
-            Program::Ours => on_core(core, binaries.join("starling")),
+            Program::Starling => on_core(core, binaries.join("starling")),
             Program::Rust(binary) => on_core(core, target().join("release").join(binary)),
             Program::SocketIo => on_core(core, "node"),
             Program::UWebSockets => on_core(core, uwebsockets()?),
             Program::Nats => on_core(core, install::nats()?),
         };
         match self {
-            Program::Ours | Program::Rust(_) => {}
+            Program::Starling | Program::Rust(_) => {}
             Program::SocketIo => drop(command.arg(install::e2e().join("socketio_peer.mjs"))),
             Program::UWebSockets => drop(command.arg(uwebsockets_folder().join("server.py"))),
             Program::Nats => {
@@ -132,17 +132,17 @@ pub(super) fn prepare(peers: &[&'static Peer], given: Option<&Path>) -> Result<P
 }
 
 /// Starts one server, pinned to a core. Starling stores its history in `folder`.
-pub(super) fn start(peer: &Peer, binaries: &Path, folder: &Path) -> Result<Team> {
+pub(super) fn start(peer: &Peer, binaries: &Path, folder: &Path) -> Result<Deployment> {
     let port = free_port()?;
     let mut command = peer.program.command(Some(SERVER_CORE), binaries, port)?;
-    if peer.program == Program::Ours {
+    if peer.program == Program::Starling {
         for flag in ["--admin-listen", "--mesh-listen"] {
             command.args([flag, &format!("127.0.0.1:{}", free_port()?)]);
         }
         command.args(["--node", "bench-0", "--data-dir"]).arg(folder).env("STARLING_LOG__FILTER", "warn");
     }
     let server = Server::start(command.args(peer.options), port)?;
-    Ok(Team { servers: vec![server], broker: None })
+    Ok(Deployment { servers: vec![server], broker: None })
 }
 
 /// A command that runs the program, pinned to `core` if one is given.

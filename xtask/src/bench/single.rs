@@ -3,8 +3,8 @@
 //! Invariant: each scenario is as short as accuracy allows. A saturated server delivers a million messages in any of
 //! these durations, and results vary between rounds rather than within one.
 
-use super::contest::{CORES, CPU, Contest, Figure, LOST, P50, P99, RATE, REORDERED, Scenario, Sharing};
 use super::peers::{self, EMIT, Peer, Program};
+use super::suite::{CORES, CPU, LOST, Metric, P50, P99, RATE, REORDERED, Scenario, Sharing, Suite};
 
 const FLOOR: &str = "floor-write";
 const CONTROL: &str = "floor-write again";
@@ -18,16 +18,16 @@ const UNACKED: &str = "starling, acks off";
 const BARE: &str = "starling, history and acks off";
 const RECOVERY: &str = "starling, recovery";
 
-const LAST: Figure = Figure { heading: "last member p50 ms", place: "/step/latency/last/p50_ms" };
-const MEMORY: Figure = Figure { heading: "server memory, B", place: "/step/server/rss_bytes" };
-const SATURATED: &[Figure] = &[RATE, CPU, CORES, LOST, REORDERED];
-const SLICED: &[Figure] = &[RATE, CPU, LOST, REORDERED];
-const FOUND: &[Figure] = &[
-    Figure { heading: "messages/s", place: "/found/rate" },
-    Figure { heading: "too many messages/s", place: "/found/failed_at" },
+const LAST: Metric = Metric { heading: "last member p50 ms", pointer: "/step/latency/last/p50_ms" };
+const MEMORY: Metric = Metric { heading: "server memory, B", pointer: "/step/server/rss_bytes" };
+const SATURATED: &[Metric] = &[RATE, CPU, CORES, LOST, REORDERED];
+const SLICED: &[Metric] = &[RATE, CPU, LOST, REORDERED];
+const FOUND: &[Metric] = &[
+    Metric { heading: "messages/s", pointer: "/found/rate" },
+    Metric { heading: "too many messages/s", pointer: "/found/failed_at" },
 ];
 
-pub(super) static CONTEST: Contest = Contest {
+pub(super) static SUITE: Suite = Suite {
     title: "Benchmarks",
     about: "The server runs on core 0 and the load generator on core 1, over loopback. `floor-write` is a baseline \
             that only writes prepared bytes, with one system call per delivery. Only `starling` stores history and \
@@ -60,17 +60,22 @@ const ACKS_OFF: &[&str] = &["--dialect", "unacked"];
 const HISTORY_OFF: &[&str] = &["--config", "xtask/peers/history-off.toml"];
 
 const PEERS: &[Peer] = &[
-    Peer { name: FLOOR, program: Program::Rust("floor"), talk: EMIT, options: &[] },
-    Peer { name: SOCKET_IO, program: Program::SocketIo, talk: EMIT, options: &[] },
-    Peer { name: SOCKETIOXIDE, program: Program::Rust("socketioxide-peer"), talk: EMIT, options: &[] },
-    Peer { name: UWEBSOCKETS, program: Program::UWebSockets, talk: EMIT, options: &[] },
-    Peer { name: CONTROL, program: Program::Rust("floor"), talk: EMIT, options: &[] },
-    Peer { name: NATS, program: Program::Nats, talk: &["--dialect", "nats"], options: &[] },
-    Peer { name: STARLING, program: Program::Ours, talk: &[], options: &[] },
-    Peer { name: NO_HISTORY, program: Program::Ours, talk: &[], options: HISTORY_OFF },
-    Peer { name: UNACKED, program: Program::Ours, talk: ACKS_OFF, options: &[] },
-    Peer { name: BARE, program: Program::Ours, talk: ACKS_OFF, options: HISTORY_OFF },
-    Peer { name: RECOVERY, program: Program::Ours, talk: &["--auth", r#"{"recovery":true}"#], options: &[] },
+    Peer { name: FLOOR, program: Program::Rust("floor"), generator_options: EMIT, options: &[] },
+    Peer { name: SOCKET_IO, program: Program::SocketIo, generator_options: EMIT, options: &[] },
+    Peer { name: SOCKETIOXIDE, program: Program::Rust("socketioxide-peer"), generator_options: EMIT, options: &[] },
+    Peer { name: UWEBSOCKETS, program: Program::UWebSockets, generator_options: EMIT, options: &[] },
+    Peer { name: CONTROL, program: Program::Rust("floor"), generator_options: EMIT, options: &[] },
+    Peer { name: NATS, program: Program::Nats, generator_options: &["--dialect", "nats"], options: &[] },
+    Peer { name: STARLING, program: Program::Starling, generator_options: &[], options: &[] },
+    Peer { name: NO_HISTORY, program: Program::Starling, generator_options: &[], options: HISTORY_OFF },
+    Peer { name: UNACKED, program: Program::Starling, generator_options: ACKS_OFF, options: &[] },
+    Peer { name: BARE, program: Program::Starling, generator_options: ACKS_OFF, options: HISTORY_OFF },
+    Peer {
+        name: RECOVERY,
+        program: Program::Starling,
+        generator_options: &["--auth", r#"{"recovery":true}"#],
+        options: &[],
+    },
 ];
 
 const fn small_rooms(duration: &'static str) -> [&'static str; 12] {
@@ -97,7 +102,7 @@ const SCENARIOS: &[Scenario] = &[
         peers: &[FLOOR, SOCKET_IO, SOCKETIOXIDE, UWEBSOCKETS, STARLING, RECOVERY],
         sharing: Sharing::Alone,
         load: &["run", "broadcast", "--members", "3000", "--rate", "10", "--duration", "8s"],
-        figures: &[P50, P99, LAST, CPU, LOST],
+        metrics: &[P50, P99, LAST, CPU, LOST],
     },
     Scenario {
         name: "Limit",
@@ -105,7 +110,7 @@ const SCENARIOS: &[Scenario] = &[
         peers: &[SOCKET_IO, SOCKETIOXIDE, UWEBSOCKETS, STARLING],
         sharing: Sharing::Alone,
         load: &["find", "broadcast", "--members", "3000", "--rate", "40", "--each", "2s", "--within", "1.2"],
-        figures: FOUND,
+        metrics: FOUND,
     },
     // On a slow machine, some servers need more than 50 ms to deliver one message to 3,000 members, so no rate meets
     // that limit.
@@ -128,7 +133,7 @@ const SCENARIOS: &[Scenario] = &[
             "--slo",
             "deliver.p99<100ms",
         ],
-        figures: FOUND,
+        metrics: FOUND,
     },
     Scenario {
         name: "S3 one outstanding",
@@ -136,7 +141,7 @@ const SCENARIOS: &[Scenario] = &[
         peers: &[FLOOR, SOCKETIOXIDE, UWEBSOCKETS, NATS, STARLING],
         sharing: Sharing::Alone,
         load: &["run", "broadcast", "--members", "1000", "--outstanding", "1", "--duration", "4s"],
-        figures: SATURATED,
+        metrics: SATURATED,
     },
     Scenario {
         name: "S3 in slices",
@@ -144,7 +149,7 @@ const SCENARIOS: &[Scenario] = &[
         peers: &[FLOOR, SOCKETIOXIDE, UWEBSOCKETS, CONTROL, STARLING],
         sharing: Sharing::Sliced,
         load: &["run", "broadcast", "--members", "1000", "--outstanding", "1", "--duration", "30s"],
-        figures: SLICED,
+        metrics: SLICED,
     },
     Scenario {
         name: "S3 sixteen outstanding",
@@ -152,7 +157,7 @@ const SCENARIOS: &[Scenario] = &[
         peers: &[FLOOR, SOCKET_IO, SOCKETIOXIDE, UWEBSOCKETS, NATS, STARLING, NO_HISTORY, RECOVERY],
         sharing: Sharing::Alone,
         load: &["run", "broadcast", "--members", "1000", "--outstanding", "16", "--duration", "4s"],
-        figures: SATURATED,
+        metrics: SATURATED,
     },
     Scenario {
         name: "S3 sixteen in slices",
@@ -160,7 +165,7 @@ const SCENARIOS: &[Scenario] = &[
         peers: &[SOCKET_IO, SOCKETIOXIDE, UWEBSOCKETS, STARLING, NO_HISTORY],
         sharing: Sharing::Sliced,
         load: &["run", "broadcast", "--members", "1000", "--outstanding", "16", "--duration", "20s"],
-        figures: SLICED,
+        metrics: SLICED,
     },
     Scenario {
         name: "S3 sixteen publishers",
@@ -179,7 +184,7 @@ const SCENARIOS: &[Scenario] = &[
             "--duration",
             "12s",
         ],
-        figures: SLICED,
+        metrics: SLICED,
     },
     Scenario {
         name: "burst of 100",
@@ -187,7 +192,7 @@ const SCENARIOS: &[Scenario] = &[
         peers: &[SOCKETIOXIDE, UWEBSOCKETS, NATS, STARLING],
         sharing: Sharing::Alone,
         load: &["run", "broadcast", "--members", "1000", "--outstanding", "100", "--duration", "4s"],
-        figures: SATURATED,
+        metrics: SATURATED,
     },
     Scenario {
         name: "burst of 400",
@@ -195,7 +200,7 @@ const SCENARIOS: &[Scenario] = &[
         peers: &[SOCKETIOXIDE, UWEBSOCKETS, NATS, STARLING],
         sharing: Sharing::Alone,
         load: &["run", "broadcast", "--members", "1000", "--outstanding", "400", "--duration", "4s"],
-        figures: SATURATED,
+        metrics: SATURATED,
     },
     Scenario {
         name: "S4",
@@ -203,7 +208,7 @@ const SCENARIOS: &[Scenario] = &[
         peers: &[FLOOR, SOCKET_IO, SOCKETIOXIDE, UWEBSOCKETS, STARLING, NO_HISTORY],
         sharing: Sharing::Alone,
         load: &small_rooms("4s"),
-        figures: SATURATED,
+        metrics: SATURATED,
     },
     Scenario {
         name: "S4 in slices",
@@ -211,7 +216,7 @@ const SCENARIOS: &[Scenario] = &[
         peers: &[FLOOR, STARLING, NO_HISTORY, UNACKED, BARE],
         sharing: Sharing::Sliced,
         load: &small_rooms("30s"),
-        figures: SLICED,
+        metrics: SLICED,
     },
     Scenario {
         name: "S5",
@@ -219,7 +224,7 @@ const SCENARIOS: &[Scenario] = &[
         peers: &[FLOOR, SOCKET_IO, SOCKETIOXIDE, UWEBSOCKETS, STARLING],
         sharing: Sharing::Alone,
         load: &["run", "broadcast", "--members", "19000", "--rate", "1", "--duration", "8s"],
-        figures: &[P50, LAST, CPU, MEMORY, LOST],
+        metrics: &[P50, LAST, CPU, MEMORY, LOST],
     },
     Scenario {
         name: "Idle",
@@ -240,9 +245,9 @@ const SCENARIOS: &[Scenario] = &[
             "--duration",
             "55s",
         ],
-        figures: &[
-            Figure { heading: "CPU-s of heartbeats", place: "/step/server/cpu_seconds" },
-            Figure { heading: "memory per connection, B", place: "/step/server/rss_bytes_per_connection" },
+        metrics: &[
+            Metric { heading: "CPU-s of heartbeats", pointer: "/step/server/cpu_seconds" },
+            Metric { heading: "memory per connection, B", pointer: "/step/server/rss_bytes_per_connection" },
         ],
     },
 ];

@@ -15,29 +15,29 @@ use std::time::Duration;
 const CYCLE: Duration = Duration::from_secs(1);
 
 /// Alternates between the groups of processes until `is_over`. Returns each group's share of the time.
-pub(super) fn alternate(teams: &[Vec<String>], is_over: impl Fn() -> bool) -> Result<Vec<f64>> {
-    let everybody = teams.concat();
-    let shares = signal(&everybody, Signal::STOP).and_then(|()| cycles(teams, is_over));
-    signal(&everybody, Signal::CONT)?;
+pub(super) fn alternate(groups: &[Vec<String>], is_over: impl Fn() -> bool) -> Result<Vec<f64>> {
+    let all_pids = groups.concat();
+    let shares = signal(&all_pids, Signal::STOP).and_then(|()| cycles(groups, is_over));
+    signal(&all_pids, Signal::CONT)?;
     shares
 }
 
-fn cycles(teams: &[Vec<String>], is_over: impl Fn() -> bool) -> Result<Vec<f64>> {
-    let slice = CYCLE / u32::try_from(teams.len())?;
+fn cycles(groups: &[Vec<String>], is_over: impl Fn() -> bool) -> Result<Vec<f64>> {
+    let slice = CYCLE / u32::try_from(groups.len())?;
     let start = clock::now();
-    let (mut had, mut until) = (vec![Duration::ZERO; teams.len()], start);
+    let (mut run_time, mut until) = (vec![Duration::ZERO; groups.len()], start);
     while !is_over() {
-        for (team, had) in teams.iter().zip(&mut had) {
+        for (group, run_time) in groups.iter().zip(&mut run_time) {
             let began = clock::now();
             until += slice;
-            signal(team, Signal::CONT)?;
+            signal(group, Signal::CONT)?;
             std::thread::sleep(until.saturating_duration_since(clock::now()));
-            signal(team, Signal::STOP)?;
-            *had += began.elapsed();
+            signal(group, Signal::STOP)?;
+            *run_time += began.elapsed();
         }
     }
     let all = start.elapsed();
-    Ok(had.iter().map(|had| had.div_duration_f64(all)).collect())
+    Ok(run_time.iter().map(|run_time| run_time.div_duration_f64(all)).collect())
 }
 
 fn signal(pids: &[String], signal: Signal) -> Result<()> {
@@ -56,22 +56,22 @@ mod tests {
     #[test]
     fn each_runs_while_the_other_is_stopped_and_both_afterwards() {
         let children = [(); 2].map(|()| crate::run::command("sleep").arg("60").spawn().unwrap());
-        let teams = children.each_ref().map(|child| vec![child.id().to_string()]);
+        let groups = children.each_ref().map(|child| vec![child.id().to_string()]);
         let stat = |pid: &str| std::fs::read_to_string(format!("/proc/{pid}/stat")).unwrap();
-        let comes = |stopped: [bool; 2]| {
+        let reaches = |stopped: [bool; 2]| {
             (0..500).any(|_| {
                 std::thread::sleep(Duration::from_millis(10));
-                teams.each_ref().map(|team| stat(&team[0]).contains(") T ")) == stopped
+                groups.each_ref().map(|group| stat(&group[0]).contains(") T ")) == stopped
             })
         };
         let over = AtomicBool::new(false);
         let (alternated, shares) = std::thread::scope(|scope| {
-            let shares = scope.spawn(|| alternate(&teams, || over.load(Ordering::Relaxed)));
-            let alternated = comes([false, true]) && comes([true, false]);
+            let shares = scope.spawn(|| alternate(&groups, || over.load(Ordering::Relaxed)));
+            let alternated = reaches([false, true]) && reaches([true, false]);
             over.store(true, Ordering::Relaxed);
             (alternated, shares.join().unwrap().unwrap())
         });
-        let released = comes([false, false]);
+        let released = reaches([false, false]);
         for mut child in children {
             child.kill().unwrap();
             child.wait().unwrap();

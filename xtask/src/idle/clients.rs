@@ -12,7 +12,7 @@ use std::time::Duration;
 
 /// The number of loopback source addresses, so that none runs out of ports.
 const SOURCES: u32 = 16;
-const ANSWER_LIMIT: Duration = Duration::from_secs(20);
+const READ_TIMEOUT: Duration = Duration::from_secs(20);
 const SWEEP: Duration = Duration::from_secs(1);
 /// The read buffer size. The server sends far less before a client is idle.
 const READ_BYTES: usize = 4096;
@@ -73,7 +73,7 @@ impl Client {
         socket.bind(&SocketAddr::from((from, 0)).into())?;
         socket.connect(&to.into()).context("cannot connect")?;
         let stream = TcpStream::from(socket);
-        stream.set_read_timeout(Some(ANSWER_LIMIT))?;
+        stream.set_read_timeout(Some(READ_TIMEOUT))?;
         let mut client = Client { stream, unread: Vec::new(), answered: false };
         write!(
             client.stream,
@@ -85,7 +85,7 @@ impl Client {
             Some(String::from_utf8_lossy(&unread.drain(..end).collect::<Vec<u8>>()).into_owned())
         })?;
         client.expect("0{", next_text)?;
-        client.say("40")?;
+        client.send("40")?;
         client.expect("40{", next_text)?;
         client.unread = Vec::new();
         client.stream.set_nonblocking(true)?;
@@ -114,7 +114,7 @@ impl Client {
             if text != "2" {
                 bail!("received {text:?} while idle");
             }
-            self.say("3")?;
+            self.send("3")?;
             self.answered = true;
         }
         Ok(())
@@ -130,7 +130,7 @@ impl Client {
         Ok(())
     }
 
-    fn say(&mut self, text: &str) -> Result<()> {
+    fn send(&mut self, text: &str) -> Result<()> {
         let mut frame = Vec::new();
         put_masked_text(&mut frame, &[text.as_bytes()], MASK);
         Ok(self.stream.write_all(&frame)?)

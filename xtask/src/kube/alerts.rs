@@ -56,15 +56,15 @@ fn lint(rules: &Value, cases: &[Value], runbook: &str, metrics: &str) -> Vec<Str
         want(rule["annotations"]["runbook"] == link, format!("its runbook is not {link}"));
         let severity = rule["labels"]["severity"].as_str().unwrap_or_default();
         want(["critical", "warning"].contains(&severity), "its severity is neither critical nor warning".to_owned());
-        for figure in figures(rule["expr"].as_str().unwrap_or_default()) {
-            want(metrics.contains(&format!("`{figure}`")), format!("no node serves {figure}"));
+        for metric in metric_names(rule["expr"].as_str().unwrap_or_default()) {
+            want(metrics.contains(&format!("`{metric}`")), format!("no node serves {metric}"));
         }
     }
     findings
 }
 
 /// The Starling and process metrics in a query. The suffix `_bucket` of a histogram is removed.
-fn figures(query: &str) -> impl Iterator<Item = &str> {
+fn metric_names(query: &str) -> impl Iterator<Item = &str> {
     let words = query.split(|letter: char| !letter.is_ascii_alphanumeric() && letter != '_');
     let ours = words.filter(|word| word.starts_with("starling_") || word.starts_with("process_"));
     ours.map(|word| word.strip_suffix("_bucket").unwrap_or(word))
@@ -91,12 +91,12 @@ mod tests {
     }
 
     #[test]
-    fn an_alert_with_all_that_belongs_to_it_has_no_finding() {
+    fn a_complete_alert_has_no_finding() {
         assert_eq!(lint(&rules(), &cases(), RUNBOOK_TEXT, METRICS), Vec::<String>::new());
     }
 
     #[test]
-    fn a_missing_case_and_one_that_shows_nothing_are_found() {
+    fn a_missing_case_and_one_without_samples_are_found() {
         assert_eq!(lint(&rules(), &cases()[..1], RUNBOOK_TEXT, METRICS), ["Late: no case in which it is quiet"]);
         let mut cases = cases();
         cases[0]["promql_expr_test"][0]["exp_samples"] = json!([]);

@@ -8,7 +8,7 @@ mod pods;
 use serde_json::Value;
 use std::collections::BTreeMap;
 
-pub(super) use pods::asked;
+pub(super) use pods::probe_paths;
 
 /// How many rules `check` applies.
 pub(super) const RULE_COUNT: usize = RULES.len();
@@ -157,31 +157,33 @@ fn ports(set: &Set<'_>) -> Vec<String> {
         known.insert(port["name"].as_str().unwrap_or_default(), port["protocol"].as_str().unwrap_or("TCP"));
     }
     let mut findings = Vec::new();
-    let mut look = |of: &str, target: &Value, protocol: &str| {
+    let mut check_port = |of: &str, target: &Value, protocol: &str| {
         if let Some(target) = target.as_str().filter(|target| known.get(target) != Some(&protocol)) {
             findings.push(format!("`{of}` names port `{target}` ({protocol}), which no container has"));
         }
     };
     for service in set.of("Service") {
         for port in array(&service["spec"]["ports"]) {
-            look(name(service), &port["targetPort"], port["protocol"].as_str().unwrap_or("TCP"));
+            check_port(name(service), &port["targetPort"], port["protocol"].as_str().unwrap_or("TCP"));
         }
     }
     for policy in set.of("NetworkPolicy") {
         let rules = ["ingress", "egress"].into_iter().flat_map(|way| array(&policy["spec"][way]));
         for port in rules.flat_map(|rule| array(&rule["ports"])) {
-            look(name(policy), &port["port"], port["protocol"].as_str().unwrap_or("TCP"));
+            check_port(name(policy), &port["port"], port["protocol"].as_str().unwrap_or("TCP"));
         }
     }
     for monitor in set.of("PodMonitor") {
-        array(&monitor["spec"]["podMetricsEndpoints"]).iter().for_each(|end| look(name(monitor), &end["port"], "TCP"));
+        array(&monitor["spec"]["podMetricsEndpoints"])
+            .iter()
+            .for_each(|end| check_port(name(monitor), &end["port"], "TCP"));
     }
     for container in set.containers() {
         for probe in pods::PROBES {
             if container[probe].is_null() {
-                look(probe, &Value::from("a missing probe"), "TCP");
+                check_port(probe, &Value::from("a missing probe"), "TCP");
             }
-            look(probe, &container[probe]["httpGet"]["port"], "TCP");
+            check_port(probe, &container[probe]["httpGet"]["port"], "TCP");
         }
     }
     findings
@@ -190,7 +192,7 @@ fn ports(set: &Set<'_>) -> Vec<String> {
 /// Checks that `drain.grace` plus the `preStop` delay fits into the pod's grace period. The node itself checks that its
 /// drain fits into `drain.grace`.
 fn grace(set: &Set<'_>) -> Vec<String> {
-    let Some(told) = config(set.objects).and_then(told_grace) else {
+    let Some(configured) = config(set.objects).and_then(configured_grace) else {
         return vec!["the configuration has no drain.grace in seconds".to_owned()];
     };
     let mut findings = Vec::new();
@@ -199,15 +201,16 @@ fn grace(set: &Set<'_>) -> Vec<String> {
         let stops = array(&pod["containers"]).iter().map(|c| c["lifecycle"]["preStop"]["sleep"]["seconds"].as_u64());
         let pre_stop = stops.max().flatten().unwrap_or(0);
         let grace = pod["terminationGracePeriodSeconds"].as_u64().unwrap_or(30);
-        if told + pre_stop > grace {
+        if configured + pre_stop > grace {
             let name = name(workload);
-            findings.push(format!("`{name}` has {grace} s, {pre_stop} of them preStop, but drain.grace is {told} s"));
+            findings
+                .push(format!("`{name}` has {grace} s, {pre_stop} of them preStop, but drain.grace is {configured} s"));
         }
     }
     findings
 }
 
-fn told_grace(config: &str) -> Option<u64> {
+fn configured_grace(config: &str) -> Option<u64> {
     let config: toml::Table = config.parse().ok()?;
     config.get("drain")?.get("grace")?.as_str()?.strip_suffix('s')?.parse().ok()
 }

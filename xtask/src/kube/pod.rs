@@ -35,20 +35,20 @@ pub(super) fn starts(objects: &[Value], folder: &Path) -> Result<()> {
 }
 
 /// Returns those of `paths` for which a node's admin port does not return 404.
-pub(super) fn answers(paths: BTreeSet<&str>) -> Result<Vec<String>> {
+pub(super) fn served_paths(paths: BTreeSet<&str>) -> Result<Vec<String>> {
     let (port, admin) = (server::free_port()?, server::free_port()?);
     let data = run::target().join("k8s/asked");
     let mut node = run::command(steps::binaries().join("starling"));
     node.env("STARLING_STORE__KIND", "memory").env("STARLING_LOG__FILTER", "warn").arg("--data-dir").arg(data);
     node.args(["--listen", &format!("127.0.0.1:{port}"), "--admin-listen", &format!("127.0.0.1:{admin}")]);
     let _node = Server::start(steps::with_binaries(&mut node)?, port)?;
-    let mut answered = Vec::new();
+    let mut served = Vec::new();
     for path in paths {
         if server::get(admin, path)?.split(' ').nth(1) != Some("404") {
-            answered.push(path.to_owned());
+            served.push(path.to_owned());
         }
     }
-    Ok(answered)
+    Ok(served)
 }
 
 /// Creates valid key and certificate files with the names that the Kubernetes guide uses in Secrets.

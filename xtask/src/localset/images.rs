@@ -46,8 +46,8 @@ impl Images {
             build.args(["--tag", name]);
         }
         let id = run::output(build.arg(&context))?;
-        let said = run::output(&mut self.buildah(&["inspect", "--type", "image", id.trim()]))?;
-        let config = serde_json::from_str::<Value>(&said)?["OCIv1"]["config"].take();
+        let inspected = run::output(&mut self.buildah(&["inspect", "--type", "image", id.trim()]))?;
+        let config = serde_json::from_str::<Value>(&inspected)?["OCIv1"]["config"].take();
         let container = run::output(&mut self.buildah(&["from", "--pull-never", id.trim()]))?;
         let root = run::output(&mut self.buildah(&["mount", container.trim()]))?.trim().to_owned();
         let is_static = image::is_static(&std::fs::read(server)?);

@@ -3,7 +3,7 @@
 //!
 //! Invariant: the simulations are tests of `mesh`, so CI and this command apply the same checks.
 
-use crate::plant::{self, Copy};
+use crate::inject::{self, TreeCopy};
 use crate::run;
 use anyhow::{Result, bail};
 use clap::Args;
@@ -40,7 +40,7 @@ pub(crate) struct Runs {
 /// Runs the simulation. Returns true if every invariant held or, with `--bugs`, every bug was found.
 pub(crate) fn command(options: &Runs) -> Result<bool> {
     if options.bugs {
-        return plant::hunt("mesh/slot-bugs", &options.only, |copy, run| explore(copy, run, options.seeds));
+        return inject::check_bugs("mesh/slot-bugs", &options.only, |copy, run| explore(copy, run, options.seeds));
     }
     let mut arguments = vec!["test", "--locked", "-p", "mesh", "--lib", EXPLORE];
     if options.release {
@@ -56,9 +56,9 @@ pub(crate) fn command(options: &Runs) -> Result<bool> {
 }
 
 /// Runs a simulation, or a unit test if `which` is a path, in the copy. Returns the first violation, if any.
-fn explore(copy: &Copy, which: &str, seeds: u64) -> Result<Option<String>> {
+fn explore(copy: &TreeCopy, which: &str, seeds: u64) -> Result<Option<String>> {
     if which.contains("::") {
-        return plant::unit_fails(copy, "mesh", which);
+        return inject::unit_fails(copy, "mesh", which);
     }
     let mut cargo = copy.cargo(&["test", "--locked", "-p", "mesh", "--lib", EXPLORE]);
     cargo.args(["--", "--ignored", "--exact", "--nocapture"]);

@@ -12,8 +12,8 @@ const LABELS: [&str; 2] = ["app.kubernetes.io/name", "app.kubernetes.io/part-of"
 
 pub(super) fn probes(set: &Set<'_>) -> Vec<String> {
     let probes = set.containers().flat_map(|container| PROBES.map(|probe| (probe, &container[probe])));
-    let asked = probes.filter_map(|(probe, how)| Some((probe, path(how)?)));
-    let lost = asked.filter(|(_, path)| !set.paths.iter().any(|known| known == path));
+    let probe_paths = probes.filter_map(|(probe, how)| Some((probe, path(how)?)));
+    let lost = probe_paths.filter(|(_, path)| !set.paths.iter().any(|known| known == path));
     lost.map(|(probe, path)| format!("`{probe}` requests {path}, which no node serves")).collect()
 }
 
@@ -51,21 +51,21 @@ fn replicas(set: &Set<'_>) -> Vec<u64> {
     let scaled = set
         .of("HorizontalPodAutoscaler")
         .flat_map(|scaler| ["minReplicas", "maxReplicas"].map(|of| &scaler["spec"][of]));
-    let said = set.workloads().map(|workload| &workload["spec"]["replicas"]);
-    let counts: Vec<u64> = scaled.chain(said).filter_map(Value::as_u64).collect();
+    let fixed = set.workloads().map(|workload| &workload["spec"]["replicas"]);
+    let counts: Vec<u64> = scaled.chain(fixed).filter_map(Value::as_u64).collect();
     if counts.is_empty() { vec![1] } else { counts }
 }
 
 pub(super) fn labels(set: &Set<'_>) -> Vec<String> {
     let mut findings = Vec::new();
-    let mut look = |of: String, labels: &Value, wanted: &[&str]| {
+    let mut require = |of: String, labels: &Value, wanted: &[&str]| {
         let missing: Vec<&str> = wanted.iter().copied().filter(|label| !labels[*label].is_string()).collect();
         if !missing.is_empty() {
             findings.push(format!("{of} has no {}", missing.join(" and no ")));
         }
     };
     for object in set.objects {
-        look(
+        require(
             format!("{} `{}`", object["kind"].as_str().unwrap_or_default(), name(object)),
             &object["metadata"]["labels"],
             &LABELS,
@@ -73,7 +73,7 @@ pub(super) fn labels(set: &Set<'_>) -> Vec<String> {
     }
     for workload in set.workloads() {
         // Pods need only the name label: it is in the immutable selector, while `part-of` may change.
-        look(
+        require(
             format!("a pod of `{}`", name(workload)),
             &workload["spec"]["template"]["metadata"]["labels"],
             &LABELS[..1],
@@ -83,7 +83,7 @@ pub(super) fn labels(set: &Set<'_>) -> Vec<String> {
 }
 
 /// The paths of all HTTP probes in these objects.
-pub(in super::super) fn asked(objects: &[Value]) -> impl Iterator<Item = &str> {
+pub(in super::super) fn probe_paths(objects: &[Value]) -> impl Iterator<Item = &str> {
     let containers = super::pods(objects).flat_map(|pod| array(&pod["containers"]));
     containers.flat_map(|container| PROBES.map(|probe| &container[probe])).filter_map(path)
 }

@@ -164,14 +164,14 @@ fn a_network_policy_that_forgets_a_port_is_found() {
 }
 
 #[test]
-fn a_monitor_that_asks_elsewhere_is_found() {
+fn a_monitor_with_a_wrong_target_is_found() {
     assert!(one(&after(6, "/spec/podMetricsEndpoints/0/path", json!("/stats")), components::monitor));
     assert!(one(&after(6, "/spec/podMetricsEndpoints/0/port", json!("admin")), ports));
     assert!(one(&after(6, "/spec/selector/matchLabels", json!({"a": "b"})), selectors));
 }
 
 #[test]
-fn a_way_in_that_leads_nowhere_is_found() {
+fn a_route_to_a_missing_service_port_is_found() {
     let service = "/spec/rules/0/http/paths/0/backend/service";
     assert!(one(&after(7, &format!("{service}/name"), json!("other")), components::routes));
     assert!(one(&after(7, &format!("{service}/port/name"), json!("tcp")), components::routes));
@@ -220,11 +220,11 @@ fn misspelt_policies_are_found() {
 }
 
 #[test]
-fn a_probe_that_no_node_answers_is_found() {
-    let asks = |probe: Value| after(0, &container("/readinessProbe"), probe);
-    assert!(one(&asks(json!({"httpGet": {"port": "http", "path": "/healthz"}})), pods::probes));
-    assert!(one(&asks(json!({"httpGet": {"port": "http"}})), pods::probes));
-    assert_eq!(asks(json!({"tcpSocket": {"port": "http"}})), Vec::<String>::new());
+fn a_probe_path_that_no_node_serves_is_found() {
+    let with_probe = |probe: Value| after(0, &container("/readinessProbe"), probe);
+    assert!(one(&with_probe(json!({"httpGet": {"port": "http", "path": "/healthz"}})), pods::probes));
+    assert!(one(&with_probe(json!({"httpGet": {"port": "http"}})), pods::probes));
+    assert_eq!(with_probe(json!({"tcpSocket": {"port": "http"}})), Vec::<String>::new());
 }
 
 #[test]

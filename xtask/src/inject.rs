@@ -27,14 +27,14 @@ pub(crate) struct Options {
 /// Injects the bugs of `node/bugs`. Returns true if each bug's test fails with the bug and passes without it.
 pub(crate) fn command(options: &Options) -> Result<bool> {
     install::npm()?;
-    hunt("node/bugs", &options.only, fails)
+    check_bugs("node/bugs", &options.only, fails)
 }
 
 /// A copy of the tree with its own target directory.
-pub(crate) struct Copy(PathBuf);
+pub(crate) struct TreeCopy(PathBuf);
 
 /// A patch that injects a bug, and the test or simulation that must detect it.
-struct Mistake {
+struct Bug {
     name: String,
     patch: PathBuf,
     run: String,
@@ -45,15 +45,19 @@ struct Mistake {
 ///
 /// # Errors
 /// A patch does not apply or does not build.
-pub(crate) fn hunt(folder: &str, only: &str, find: impl Fn(&Copy, &str) -> Result<Option<String>>) -> Result<bool> {
-    let copy = Copy(run::target().join("planted"));
+pub(crate) fn check_bugs(
+    folder: &str,
+    only: &str,
+    find: impl Fn(&TreeCopy, &str) -> Result<Option<String>>,
+) -> Result<bool> {
+    let copy = TreeCopy(run::target().join("planted"));
     fs::create_dir_all(&copy.0)?;
-    let alone = fs::File::create(copy.0.join("lock"))?;
-    alone.try_lock().context("another process is already using the copy of the tree")?;
+    let lock = fs::File::create(copy.0.join("lock"))?;
+    lock.try_lock().context("another process is already using the copy of the tree")?;
     copy.fill()?;
-    let mistakes = read(folder, only)?;
+    let bugs = read(folder, only)?;
     let mut broken = BTreeSet::new();
-    for run in mistakes.iter().map(|mistake| mistake.run.as_str()).collect::<BTreeSet<_>>() {
+    for run in bugs.iter().map(|bug| bug.run.as_str()).collect::<BTreeSet<_>>() {
         match find(&copy, run)? {
             None => println!("--- {}: passes without an injected bug", named(run)),
             Some(what) => {
@@ -63,7 +67,7 @@ pub(crate) fn hunt(folder: &str, only: &str, find: impl Fn(&Copy, &str) -> Resul
         }
     }
     let mut found = 0;
-    for Mistake { name, patch, run } in mistakes.iter().filter(|mistake| !broken.contains(mistake.run.as_str())) {
+    for Bug { name, patch, run } in bugs.iter().filter(|bug| !broken.contains(bug.run.as_str())) {
         copy.patch(patch, &[]).with_context(|| format!("{name}.patch no longer applies"))?;
         let what = find(&copy, run);
         copy.patch(patch, &["--reverse"])?;
@@ -75,8 +79,8 @@ pub(crate) fn hunt(folder: &str, only: &str, find: impl Fn(&Copy, &str) -> Resul
             None => println!("--- {name}: MISSED by {}", named(run)),
         }
     }
-    println!("{found} of {} injected bugs found", mistakes.len());
-    Ok(found == mistakes.len() && found > 0)
+    println!("{found} of {} injected bugs found", bugs.len());
+    Ok(found == bugs.len() && found > 0)
 }
 
 fn named(run: &str) -> &str {
@@ -84,22 +88,22 @@ fn named(run: &str) -> &str {
 }
 
 /// Reads the bugs of a folder, sorted by name.
-fn read(folder: &str, only: &str) -> Result<Vec<Mistake>> {
-    let mut mistakes = Vec::new();
+fn read(folder: &str, only: &str) -> Result<Vec<Bug>> {
+    let mut bugs = Vec::new();
     for entry in fs::read_dir(run::root().join(folder))? {
         let patch = entry?.path();
         let Some(name) = patch.file_name().and_then(|name| name.to_str()?.strip_suffix(".patch")) else { continue };
         if name.contains(only) {
             let text = fs::read_to_string(&patch)?;
             let run = text.lines().find_map(|line| line.strip_prefix("run: ")).unwrap_or_default().to_owned();
-            mistakes.push(Mistake { name: name.to_owned(), patch: patch.clone(), run });
+            bugs.push(Bug { name: name.to_owned(), patch: patch.clone(), run });
         }
     }
-    mistakes.sort_by(|one, other| one.name.cmp(&other.name));
-    Ok(mistakes)
+    bugs.sort_by(|one, other| one.name.cmp(&other.name));
+    Ok(bugs)
 }
 
-impl Copy {
+impl TreeCopy {
     fn tree(&self) -> PathBuf {
         self.0.join("tree")
     }
@@ -148,23 +152,23 @@ impl Copy {
 
 /// Runs a test of `node`, given by its path, or an end-to-end test, given as `SUITE.test.mjs NAME PATTERN`. Returns a
 /// description if it fails.
-fn fails(copy: &Copy, test: &str) -> Result<Option<String>> {
+fn fails(copy: &TreeCopy, test: &str) -> Result<Option<String>> {
     let Some((suite, name)) = test.split_once(".test.mjs ") else { return unit_fails(copy, "node", test) };
     run::check(&mut copy.cargo(&["build", "--quiet", "--locked", "-p", "node", "--bins", "--examples"]))?;
     let mut node = run::command("node");
     node.current_dir(install::e2e()).args(["--test", "--test-reporter=spec", "--test-name-pattern", name]);
     node.arg(format!("{suite}.test.mjs")).env("STARLING_BIN", copy.target().join("debug/starling"));
-    judge(node, test, counts::node)
+    run_test(node, test, counts::node)
 }
 
 /// Runs a crate's unit test by its path. Returns a description if it fails.
-pub(crate) fn unit_fails(copy: &Copy, package: &str, test: &str) -> Result<Option<String>> {
+pub(crate) fn unit_fails(copy: &TreeCopy, package: &str, test: &str) -> Result<Option<String>> {
     let unit = ["test", "--quiet", "--locked", "-p", package, "--lib", test, "--", "--exact"];
     run::check(&mut copy.cargo(&[&unit[..6], &["--no-run"]].concat()))?;
-    judge(copy.cargo(&unit), test, counts::libtest)
+    run_test(copy.cargo(&unit), test, counts::libtest)
 }
 
-fn judge(mut command: Command, test: &str, count: fn(&str) -> Result<counts::Count>) -> Result<Option<String>> {
+fn run_test(mut command: Command, test: &str, count: fn(&str) -> Result<counts::Count>) -> Result<Option<String>> {
     let output = command.output().with_context(|| format!("cannot run {test}"))?;
     let text = String::from_utf8_lossy(&output.stdout).into_owned() + &String::from_utf8_lossy(&output.stderr);
     match count(&text).with_context(|| text.clone())? {

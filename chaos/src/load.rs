@@ -8,9 +8,9 @@ use std::time::Duration;
 
 use clap::Args;
 
-use crate::official::{self, Language, Official};
+use crate::official::{self, Language, OfficialClient};
 use crate::publisher::{self, Publisher};
-use crate::stage::Stage;
+use crate::round_state::RoundState;
 use crate::subscriber::{self, Subscriber};
 
 /// The numbers of clients, rooms and messages.
@@ -53,47 +53,55 @@ impl Load {
     }
 
     /// The interval between two messages of one publisher.
-    fn pace(&self, homes: usize) -> Duration {
-        let publishers = u64::try_from(homes * self.publishers).unwrap_or(1).max(1);
+    fn pace(&self, endpoints: usize) -> Duration {
+        let publishers = u64::try_from(endpoints * self.publishers).unwrap_or(1).max(1);
         Duration::from_millis((1000 * publishers / self.rate.max(1)).max(1))
     }
 
     /// The time a publisher needs to publish once to every room.
-    pub(crate) fn lap(&self, homes: usize) -> Duration {
-        self.pace(homes) * u32::try_from(self.rooms).unwrap_or(u32::MAX)
+    pub(crate) fn cycle_time(&self, endpoints: usize) -> Duration {
+        self.pace(endpoints) * u32::try_from(self.rooms).unwrap_or(u32::MAX)
     }
 
     /// Starts all clients. `publishes(node, room)` selects the rooms that each node's publishers use. Dropping the
     /// result kills the official clients.
     pub(crate) fn start(
         &self,
-        stage: &Rc<Stage>,
-        homes: usize,
+        state: &Rc<RoundState>,
+        endpoints: usize,
         publishes: impl Fn(usize, &str) -> bool,
-    ) -> anyhow::Result<Vec<Official>> {
+    ) -> anyhow::Result<Vec<OfficialClient>> {
         let rooms = self.names();
         let shares = rooms.len().div_ceil(self.rooms_per_subscriber.max(1));
-        let refresh = REFRESH_MIN.max(REFRESH_PACE * u32::try_from(homes * shares * self.crowd)?);
+        let refresh = REFRESH_MIN.max(REFRESH_PACE * u32::try_from(endpoints * shares * self.crowd)?);
         let mut turn = Duration::ZERO;
-        let pace = self.pace(homes);
-        for home in 0..homes {
+        let pace = self.pace(endpoints);
+        for home in 0..endpoints {
             for number in 0..self.publishers {
                 let mut own: Vec<String> = rooms.iter().filter(|room| publishes(home, room)).cloned().collect();
                 // Rotate the list so that the publishers do not all write to the same room at once.
-                let turn = own.len() * (home * self.publishers + number) / (homes * self.publishers).max(1);
+                let turn = own.len() * (home * self.publishers + number) / (endpoints * self.publishers).max(1);
                 own.rotate_left(turn);
                 if !own.is_empty() {
-                    let me = Publisher { name: format!("p{home}{number}"), home, rooms: own, pace };
-                    stage.tasks.spawn_local(publisher::run(me, stage.clone()));
+                    let config = Publisher { name: format!("p{home}{number}"), home, rooms: own, pace };
+                    state.tasks.spawn_local(publisher::run(config, state.clone()));
                 }
             }
             for (number, some) in rooms.chunks(self.rooms_per_subscriber.max(1)).enumerate() {
                 for copy in 0..self.crowd {
                     let name = format!("s{home}-{number}-{copy}");
-                    let (is_guest, newcomer) = ((number + copy) % 2 == 1, Some(stage.newcomer()));
+                    let (is_guest, newcomer) = ((number + copy) % 2 == 1, Some(state.joining_guard()));
                     turn += REFRESH_PACE;
-                    let me = Subscriber { name, home, rooms: some.to_vec(), refresh, turn, is_guest, newcomer };
-                    stage.tasks.spawn_local(subscriber::run(me, stage.clone()));
+                    let config = Subscriber {
+                        name,
+                        home,
+                        rooms: some.to_vec(),
+                        refresh,
+                        first_refresh: turn,
+                        leaves_early: is_guest,
+                        joining: newcomer,
+                    };
+                    state.tasks.spawn_local(subscriber::run(config, state.clone()));
                 }
             }
         }
@@ -108,6 +116,6 @@ impl Load {
         };
         let languages = [(Language::JavaScript, self.official), (Language::Python, self.python)];
         let each = languages.into_iter().flat_map(|(language, count)| (0..count).map(move |number| (language, number)));
-        each.map(|(language, number)| official::start(stage, language, number, &some(number))).collect()
+        each.map(|(language, number)| official::start(state, language, number, &some(number))).collect()
     }
 }

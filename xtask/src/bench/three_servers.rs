@@ -2,7 +2,7 @@
 //!
 //! Invariant: a Starling or NATS cluster is measured only after each server sees the other two.
 
-use super::peers::{Peer, Program, Team};
+use super::peers::{Deployment, Peer, Program};
 use crate::server::{self, Server, free_port};
 use crate::{clock, install, run};
 use anyhow::{Context, Result, bail};
@@ -23,22 +23,22 @@ struct Ports {
 }
 
 /// Starts three servers of the peer from `binaries`, with their data in `folder`.
-pub(super) fn start(peer: &Peer, binaries: &Path, folder: &Path) -> Result<Team> {
+pub(super) fn start(peer: &Peer, binaries: &Path, folder: &Path) -> Result<Deployment> {
     let free = |_| Ok(Ports { client: free_port()?, admin: free_port()?, mesh: free_port()? });
     let all = (0..SERVERS).map(free).collect::<Result<Vec<Ports>>>()?;
     let broker = match peer.program {
-        Program::Ours | Program::Nats => None,
+        Program::Starling | Program::Nats => None,
         Program::SocketIo | Program::Rust(_) | Program::UWebSockets => Some(redis()?),
     };
     let key = folder.join("cluster.key");
     run::check(run::command("sh").args(["-c", "umask 077; head -c 32 /dev/urandom | base64 > \"$0\""]).arg(&key))?;
-    let mut team = Team { servers: Vec::new(), broker };
+    let mut deployment = Deployment { servers: Vec::new(), broker };
     for (number, ports) in all.iter().enumerate() {
         let mut command = peer.program.command(None, binaries, ports.client)?;
         let others: Vec<u16> = all.iter().map(|other| other.mesh).filter(|mesh| *mesh != ports.mesh).collect();
-        match &team.broker {
+        match &deployment.broker {
             Some(redis) => drop(command.args(["--redis", &format!("redis://{}", redis.address())])),
-            None if peer.program == Program::Nats => introduce_nats(&mut command, ports, &others),
+            None if peer.program == Program::Nats => add_nats_options(&mut command, ports, &others),
             None => {
                 let name = format!("bench-{number}");
                 command
@@ -46,22 +46,22 @@ pub(super) fn start(peer: &Peer, binaries: &Path, folder: &Path) -> Result<Team>
                     .arg(&key)
                     .arg("--data-dir")
                     .arg(folder.join(&name));
-                introduce(&mut command, ports, &others);
+                add_mesh_options(&mut command, ports, &others);
             }
         }
-        team.servers.push(Server::start(command.args(peer.options), ports.client)?);
+        deployment.servers.push(Server::start(command.args(peer.options), ports.client)?);
     }
     let begin = clock::now();
-    while team.broker.is_none() && !all.iter().all(|ports| knows_all(peer.program, binaries, ports.admin)) {
+    while deployment.broker.is_none() && !all.iter().all(|ports| sees_all(peer.program, binaries, ports.admin)) {
         if begin.elapsed() > FORM_LIMIT {
             bail!("the three servers did not form a healthy cluster in {} s", FORM_LIMIT.as_secs());
         }
         std::thread::sleep(Duration::from_millis(200));
     }
-    Ok(team)
+    Ok(deployment)
 }
 
-fn introduce(command: &mut Command, ports: &Ports, others: &[u16]) {
+fn add_mesh_options(command: &mut Command, ports: &Ports, others: &[u16]) {
     command.args(["--admin-listen", &local(ports.admin), "--mesh-listen", &local(ports.mesh)]);
     for other in others {
         command.args(["--seed", &local(*other)]);
@@ -69,7 +69,7 @@ fn introduce(command: &mut Command, ports: &Ports, others: &[u16]) {
     command.env("STARLING_LOG__FILTER", "warn");
 }
 
-fn introduce_nats(command: &mut Command, ports: &Ports, others: &[u16]) {
+fn add_nats_options(command: &mut Command, ports: &Ports, others: &[u16]) {
     let url = |port: u16| format!("nats://{}", local(port));
     let routes: Vec<String> = others.iter().copied().map(url).collect();
     command.args(["--cluster_name", "bench", "--cluster", &url(ports.mesh), "--routes", &routes.join(",")]);
@@ -86,7 +86,7 @@ fn redis() -> Result<Server> {
 }
 
 /// Whether the server with this admin port is healthy and sees the other two.
-fn knows_all(program: Program, binaries: &Path, admin: u16) -> bool {
+fn sees_all(program: Program, binaries: &Path, admin: u16) -> bool {
     if program == Program::Nats {
         return routes(admin).is_ok_and(|routes| routes >= SERVERS - 1);
     }
@@ -100,8 +100,8 @@ fn knows_all(program: Program, binaries: &Path, admin: u16) -> bool {
 
 /// The number of other servers to which a NATS server is connected.
 fn routes(admin: u16) -> Result<usize> {
-    let answer = server::get(admin, "/routez")?;
-    let (_, body) = answer.split_once("\r\n\r\n").context("the response has no body")?;
+    let response = server::get(admin, "/routez")?;
+    let (_, body) = response.split_once("\r\n\r\n").context("the response has no body")?;
     Ok(serde_json::from_str::<Value>(body)?["routes"].as_array().map_or(0, Vec::len))
 }
 

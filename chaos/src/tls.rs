@@ -37,7 +37,7 @@ impl Trust {
     }
 
     /// Performs the TLS handshake, which fails if the server is not trusted.
-    pub(crate) async fn greet(&self, server: TcpStream) -> io::Result<TlsStream<TcpStream>> {
+    pub(crate) async fn handshake(&self, server: TcpStream) -> io::Result<TlsStream<TcpStream>> {
         TlsConnector::from(self.config.clone()).connect(self.name.clone(), server).await
     }
 

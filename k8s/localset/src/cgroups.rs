@@ -19,13 +19,13 @@ const ROOT: &str = "/sys/fs/cgroup";
 pub(crate) struct Group {
     pub(crate) folder: PathBuf,
     /// The path at which the container sees the group.
-    seen: PathBuf,
+    mount_path: PathBuf,
 }
 
 impl Group {
     /// The mount that shows the container only its own control group.
     pub(crate) fn bind(&self) -> Bind {
-        Bind { from: self.folder.clone(), to: self.seen.clone(), read_only: true }
+        Bind { from: self.folder.clone(), to: self.mount_path.clone(), read_only: true }
     }
 
     /// A command that allocates memory in the group until the kernel kills it.
@@ -69,7 +69,7 @@ pub(crate) fn limit(cluster: &Path, pod: &str, memory: Option<&str>) -> Result<O
 fn limit_in(root: &Path, pod: &Path, memory: u64) -> Result<Group> {
     // Version 1 has a hierarchy for each kind of limit, version 2 one for all.
     let first = root.join("memory");
-    let (hierarchy, file, seen) = if first.is_dir() {
+    let (hierarchy, file, mount_path) = if first.is_dir() {
         (first.clone(), "memory.limit_in_bytes", first)
     } else {
         fs::write(root.join("cgroup.subtree_control"), "+memory")?;
@@ -83,7 +83,7 @@ fn limit_in(root: &Path, pod: &Path, memory: u64) -> Result<Group> {
     }
     fs::create_dir_all(&folder)?;
     fs::write(folder.join(file), memory.to_string())?;
-    Ok(Group { folder, seen })
+    Ok(Group { folder, mount_path })
 }
 
 #[cfg(test)]
@@ -91,7 +91,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn both_versions_of_control_groups_are_told_the_limit() {
+    fn the_limit_is_written_for_both_versions_of_control_groups() {
         for (first, limit) in [(true, "memory/all/a/memory.limit_in_bytes"), (false, "all/a/memory.max")] {
             let root = tempfile::tempdir().unwrap();
             if first {

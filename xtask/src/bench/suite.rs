@@ -4,9 +4,9 @@
 //! except the CPU time of mesh threads and the shares of time slices.
 
 use super::{
+    background::BackgroundLoad,
     mesh::Mesh,
-    others::Others,
-    peers::{Peer, Program, Team, on_core},
+    peers::{Deployment, Peer, Program, on_core},
     slices,
 };
 use crate::run;
@@ -22,7 +22,7 @@ const EXIT_EXPECTATION: i32 = 99;
 const COMMON: [&str; 6] = ["--payload", "128", "--procs", "1", "--arrivals", "3000"];
 
 /// A benchmark suite: the scenarios and peers of one page.
-pub(super) struct Contest {
+pub(super) struct Suite {
     /// The heading of the page.
     pub(super) title: &'static str,
     /// The introduction of the page.
@@ -38,7 +38,7 @@ pub(super) struct Contest {
     /// The core to which the generator is pinned; `None` leaves it unpinned.
     pub(super) generator_core: Option<&'static str>,
     /// Starts a peer's servers, given the folder of the binaries and a working directory.
-    pub(super) start: fn(&Peer, &Path, &Path) -> Result<Team>,
+    pub(super) start: fn(&Peer, &Path, &Path) -> Result<Deployment>,
 }
 
 /// A load, and the metrics that are reported for it.
@@ -50,7 +50,7 @@ pub(super) struct Scenario {
     pub(super) sharing: Sharing,
     /// Command and options of the generator.
     pub(super) load: &'static [&'static str],
-    pub(super) figures: &'static [Figure],
+    pub(super) metrics: &'static [Metric],
 }
 
 /// How peers share the machine.
@@ -67,44 +67,44 @@ pub(super) enum Sharing {
 
 /// A table column: its heading and a JSON pointer to its value. `/step` is the last step of the generator's report,
 /// `/found` the result of a rate search, and `/mesh` the CPU time of mesh threads.
-pub(super) struct Figure {
+pub(super) struct Metric {
     pub(super) heading: &'static str,
-    pub(super) place: &'static str,
+    pub(super) pointer: &'static str,
 }
 
-pub(super) const LOST: Figure = Figure { heading: "lost", place: "/step/lost" };
-pub(super) const REORDERED: Figure = Figure { heading: "reordered", place: "/step/reordered" };
-pub(super) const CPU: Figure =
-    Figure { heading: "CPU-s per M deliveries", place: "/step/server/cpu_seconds_per_million" };
-pub(super) const RATE: Figure = Figure { heading: "deliveries/s", place: "/step/deliveries_per_second" };
-pub(super) const P50: Figure = Figure { heading: "p50 ms", place: "/step/latency/deliver/p50_ms" };
-pub(super) const P99: Figure = Figure { heading: "p99 ms", place: "/step/latency/deliver/p99_ms" };
-pub(super) const CORES: Figure = Figure { heading: "server cores", place: "/step/server/cores" };
+pub(super) const LOST: Metric = Metric { heading: "lost", pointer: "/step/lost" };
+pub(super) const REORDERED: Metric = Metric { heading: "reordered", pointer: "/step/reordered" };
+pub(super) const CPU: Metric =
+    Metric { heading: "CPU-s per M deliveries", pointer: "/step/server/cpu_seconds_per_million" };
+pub(super) const RATE: Metric = Metric { heading: "deliveries/s", pointer: "/step/deliveries_per_second" };
+pub(super) const P50: Metric = Metric { heading: "p50 ms", pointer: "/step/latency/deliver/p50_ms" };
+pub(super) const P99: Metric = Metric { heading: "p99 ms", pointer: "/step/latency/deliver/p99_ms" };
+pub(super) const CORES: Metric = Metric { heading: "server cores", pointer: "/step/server/cores" };
 
 /// The results of one peer in one scenario and round.
-pub(super) struct Turn {
+pub(super) struct Measurement {
     pub(super) peer: &'static str,
     pub(super) scenario: &'static str,
     /// The values of the scenario's metrics, in order; `None` where the report had no value.
-    pub(super) figures: Vec<Option<f64>>,
+    pub(super) values: Vec<Option<f64>>,
     /// Whether the generator could not keep up.
     pub(super) generator_late: bool,
     /// Whether the peer is Starling and lost, duplicated, refused or reordered a message.
-    pub(super) is_broken: bool,
+    pub(super) violates_guarantee: bool,
     /// The cores that other programs used during the measurement.
-    pub(super) others_cores: f64,
+    pub(super) background_cores: f64,
 }
 
-impl Turn {
+impl Measurement {
     /// The value of the metric at this index, if the report had one.
-    pub(super) fn figure(&self, index: usize) -> Option<f64> {
-        *self.figures.get(index)?
+    pub(super) fn value(&self, index: usize) -> Option<f64> {
+        *self.values.get(index)?
     }
 
     /// Scales the delivery rate of a server that ran for only this share of the time.
-    fn in_own_time(mut self, scenario: &Scenario, share: f64) -> Turn {
-        if let Some(at) = scenario.figures.iter().position(|figure| figure.place == RATE.place) {
-            self.figures[at] = self.figures[at].map(|rate| rate / share);
+    fn in_own_time(mut self, scenario: &Scenario, share: f64) -> Measurement {
+        if let Some(at) = scenario.metrics.iter().position(|metric| metric.pointer == RATE.pointer) {
+            self.values[at] = self.values[at].map(|rate| rate / share);
         }
         self
     }
@@ -117,62 +117,62 @@ impl Scenario {
 }
 
 /// Starts the peers, drives each with its own generator, and stops them.
-pub(super) fn heat(
-    contest: &Contest,
+pub(super) fn measure(
+    suite: &Suite,
     scenario: &'static Scenario,
     peers: &[&'static Peer],
     binaries: &Path,
-) -> Result<Vec<Turn>> {
+) -> Result<Vec<Measurement>> {
     let folder = run::target().join("bench");
     if folder.exists() {
         std::fs::remove_dir_all(&folder)?;
     }
-    let others = Others::now()?;
+    let background = BackgroundLoad::now()?;
     // Start all servers before any client, whose ephemeral port could be one that a later server needs.
-    let mut teams = Vec::new();
+    let mut deployments = Vec::new();
     for (number, peer) in peers.iter().enumerate() {
         let folder = folder.join(number.to_string());
         std::fs::create_dir_all(&folder)?;
-        let team = (contest.start)(peer, binaries, &folder).with_context(|| format!("cannot start {}", peer.name))?;
-        teams.push((*peer, team, folder.join("report.json")));
+        let servers = (suite.start)(peer, binaries, &folder).with_context(|| format!("cannot start {}", peer.name))?;
+        deployments.push((*peer, servers, folder.join("report.json")));
     }
-    let turns: Result<Vec<Turn>> = std::thread::scope(|scope| {
+    let measurements: Result<Vec<Measurement>> = std::thread::scope(|scope| {
         let mut threads = Vec::new();
-        for (peer, team, report) in &teams {
-            threads.push(scope.spawn(move || turn(contest, scenario, peer, team, binaries, report)));
+        for (peer, servers, report) in &deployments {
+            threads.push(scope.spawn(move || measure_peer(suite, scenario, peer, servers, binaries, report)));
         }
         let shares = if scenario.sharing == Sharing::Sliced {
-            let pids: Vec<Vec<String>> = teams.iter().map(|(_, team, _)| team.pids().collect()).collect();
+            let pids: Vec<Vec<String>> = deployments.iter().map(|(_, servers, _)| servers.pids().collect()).collect();
             slices::alternate(&pids, || threads.iter().all(ScopedJoinHandle::is_finished))?
         } else {
-            vec![1.0; teams.len()]
+            vec![1.0; deployments.len()]
         };
-        let turns =
+        let measurements =
             threads.into_iter().map(|thread| thread.join().unwrap_or_else(|_| bail!("a measurement thread panicked")));
-        turns.zip(shares).map(|(turn, share)| Ok(turn?.in_own_time(scenario, share))).collect()
+        measurements.zip(shares).map(|(turn, share)| Ok(turn?.in_own_time(scenario, share))).collect()
     });
-    drop(teams);
-    let (mut turns, others_cores) = (turns?, others.cores()?);
-    turns.iter_mut().for_each(|turn| turn.others_cores = others_cores);
-    Ok(turns)
+    drop(deployments);
+    let (mut measurements, background_cores) = (measurements?, background.cores()?);
+    measurements.iter_mut().for_each(|turn| turn.background_cores = background_cores);
+    Ok(measurements)
 }
 
-fn turn(
-    contest: &Contest,
+fn measure_peer(
+    suite: &Suite,
     scenario: &'static Scenario,
     peer: &'static Peer,
-    team: &Team,
+    servers: &Deployment,
     binaries: &Path,
     report: &Path,
-) -> Result<Turn> {
-    let asks_mesh = scenario.figures.iter().any(|figure| figure.place.starts_with("/mesh"));
-    let mesh = if asks_mesh && peer.program == Program::Ours { Some(Mesh::watch(team)?) } else { None };
-    let mut load = on_core(contest.generator_core, binaries.join("loadtest"));
-    load.args(scenario.load).args(COMMON).args(peer.talk).arg("--json").arg(report);
-    for server in &team.servers {
+) -> Result<Measurement> {
+    let needs_mesh = scenario.metrics.iter().any(|metric| metric.pointer.starts_with("/mesh"));
+    let mesh = if needs_mesh && peer.program == Program::Starling { Some(Mesh::watch(servers)?) } else { None };
+    let mut load = on_core(suite.generator_core, binaries.join("loadtest"));
+    load.args(scenario.load).args(COMMON).args(peer.generator_options).arg("--json").arg(report);
+    for server in &servers.servers {
         load.args(["--target", &format!("http://{}", server.address())]);
     }
-    for pid in team.pids() {
+    for pid in servers.pids() {
         load.args(["--server-pid", &pid]);
     }
     let code = load.status().context("cannot start loadtest")?.code();
@@ -183,16 +183,22 @@ fn turn(
         serde_json::from_slice(&std::fs::read(report)?).context("cannot read the generator's report")?;
     let steps = report["steps"].as_array().map_or(&[][..], Vec::as_slice);
     let step = steps.last().context("the report has no step")?;
-    let mesh = mesh.map(|mesh| mesh.figures(team, step["accepted"].as_f64().unwrap_or_default())).transpose()?;
+    let mesh = mesh.map(|mesh| mesh.results(servers, step["accepted"].as_f64().unwrap_or_default())).transpose()?;
     let measured = json!({ "step": step, "found": report["found"], "mesh": mesh });
-    Ok(Turn {
+    Ok(Measurement {
         peer: peer.name,
         scenario: scenario.name,
-        figures: scenario.figures.iter().map(|figure| measured.pointer(figure.place).and_then(Value::as_f64)).collect(),
+        values: scenario
+            .metrics
+            .iter()
+            .map(|metric| measured.pointer(metric.pointer).and_then(Value::as_f64))
+            .collect(),
         generator_late: code == Some(EXIT_INVALID) || is_search_ended_by_generator(&report["found"], steps),
         // A rate search that fails has reached the machine's limit, which is not a violation.
-        is_broken: peer.program == Program::Ours && code == Some(EXIT_EXPECTATION) && report["found"].is_null(),
-        others_cores: 0.0,
+        violates_guarantee: peer.program == Program::Starling
+            && code == Some(EXIT_EXPECTATION)
+            && report["found"].is_null(),
+        background_cores: 0.0,
     })
 }
 

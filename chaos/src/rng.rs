@@ -1,17 +1,17 @@
 //! A seeded random number generator, so that a run can be repeated.
 
 /// A SplitMix64 generator, which is good enough to choose nodes and delays.
-pub(crate) struct Dice(u64);
+pub(crate) struct Rng(u64);
 
-impl Dice {
+impl Rng {
     /// Creates a generator from a seed.
-    pub(crate) fn new(seed: u64) -> Dice {
-        Dice(seed)
+    pub(crate) fn new(seed: u64) -> Rng {
+        Rng(seed)
     }
 
     /// Creates a generator whose seed is derived from a client's name.
-    pub(crate) fn of(name: &str) -> Dice {
-        Dice(name.bytes().fold(7, |seed: u64, byte| seed.wrapping_mul(0x0100_0000_01b3) ^ u64::from(byte)))
+    pub(crate) fn from_name(name: &str) -> Rng {
+        Rng(name.bytes().fold(7, |seed: u64, byte| seed.wrapping_mul(0x0100_0000_01b3) ^ u64::from(byte)))
     }
 
     fn next(&mut self) -> u64 {

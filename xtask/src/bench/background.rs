@@ -11,22 +11,22 @@ use std::time::Instant;
 const TICKS: f64 = 100.0;
 
 /// A sample of the CPU time of the machine and of this process's children.
-pub(super) struct Others {
+pub(super) struct BackgroundLoad {
     at: Instant,
     busy: f64,
     ours: f64,
 }
 
-impl Others {
-    pub(super) fn now() -> Result<Others> {
+impl BackgroundLoad {
+    pub(super) fn now() -> Result<BackgroundLoad> {
         let machine = std::fs::read_to_string("/proc/stat").context("cannot read /proc/stat")?;
         let own = std::fs::read_to_string("/proc/self/stat").context("cannot read /proc/self/stat")?;
-        Ok(Others { at: clock::now(), busy: busy(&machine)?, ours: children(&own)? })
+        Ok(BackgroundLoad { at: clock::now(), busy: busy(&machine)?, ours: children(&own)? })
     }
 
     /// The average number of cores that other programs have used since this sample.
     pub(super) fn cores(&self) -> Result<f64> {
-        let now = Others::now()?;
+        let now = BackgroundLoad::now()?;
         let seconds = now.at.duration_since(self.at).as_secs_f64();
         Ok((((now.busy - self.busy) - (now.ours - self.ours)) / seconds).max(0.0))
     }
@@ -73,9 +73,9 @@ mod tests {
     }
 
     #[test]
-    fn our_own_children_are_not_others() {
-        let reading = Others::now().unwrap();
-        let ours = || Others::now().unwrap().ours - reading.ours;
+    fn child_processes_are_not_background_load() {
+        let reading = BackgroundLoad::now().unwrap();
+        let ours = || BackgroundLoad::now().unwrap().ours - reading.ours;
         crate::run::check(crate::run::command("sh").args(["-c", "i=0; while [ $i -lt 100000 ]; do i=$((i+1)); done"]))
             .unwrap();
         assert!(ours() > 0.01, "{} s", ours());

@@ -12,9 +12,9 @@ use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
-use crate::dice::Dice;
-use crate::record::{Recorder, What};
-use crate::trust::Trust;
+use crate::record::{Event, Recorder};
+use crate::rng::Rng;
+use crate::tls::Trust;
 
 /// The phase of a round, which determines what clients do.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -39,12 +39,12 @@ pub enum Manner {
 
 impl Manner {
     /// The delay after `failed` consecutive failed attempts. `quick` is the delay of [`Manner::Quick`].
-    pub(crate) fn pause(self, quick: Duration, failed: u32, dice: &mut Dice) -> Duration {
+    pub(crate) fn reconnect_delay(self, quick: Duration, failed: u32, rng: &mut Rng) -> Duration {
         match self {
             Manner::Quick => quick,
             Manner::Official => {
-                let whole = (1_000 << failed.min(3)).min(5_000);
-                Duration::from_millis(dice.between(whole / 2, whole * 3 / 2).min(5_000))
+                let base = (1_000 << failed.min(3)).min(5_000);
+                Duration::from_millis(rng.between(base / 2, base * 3 / 2).min(5_000))
             }
         }
     }
@@ -70,7 +70,7 @@ impl Door {
 }
 
 /// The state shared by the clients of one round.
-pub(crate) struct Stage {
+pub(crate) struct RoundState {
     pub(crate) recorder: Rc<Recorder>,
     pub(crate) tasks: TaskTracker,
     /// The prefix of every message id in this round.
@@ -78,49 +78,59 @@ pub(crate) struct Stage {
     /// The reconnect policy of the clients.
     pub(crate) manner: Manner,
     /// Cancelled when the subscribers marked with `leaves_early` must leave.
-    pub(crate) farewell: CancellationToken,
+    pub(crate) leave_signal: CancellationToken,
     /// Each client holds a clone until it has joined all of its rooms.
-    newcomers: Rc<()>,
-    doors: RefCell<Vec<Door>>,
+    joining: Rc<()>,
+    endpoints: RefCell<Vec<Door>>,
     phase: watch::Sender<Phase>,
-    open: RefCell<Vec<Rc<Cell<usize>>>>,
+    pending: RefCell<Vec<Rc<Cell<usize>>>>,
 }
 
-impl Stage {
+impl RoundState {
     /// Creates the state of a round in phase [`Phase::Burst`].
-    pub(crate) fn new(recorder: Rc<Recorder>, prefix: String, doors: Vec<Door>, manner: Manner) -> Rc<Stage> {
+    pub(crate) fn new(recorder: Rc<Recorder>, prefix: String, endpoints: Vec<Door>, manner: Manner) -> Rc<RoundState> {
         let (phase, _) = watch::channel(Phase::Burst);
-        let (doors, open) = (RefCell::new(doors), RefCell::default());
-        let (farewell, newcomers) = (CancellationToken::new(), Rc::default());
-        Rc::new(Stage { recorder, tasks: TaskTracker::new(), prefix, manner, farewell, newcomers, doors, phase, open })
+        let (endpoints, pending) = (RefCell::new(endpoints), RefCell::default());
+        let (leave_signal, joining) = (CancellationToken::new(), Rc::default());
+        Rc::new(RoundState {
+            recorder,
+            tasks: TaskTracker::new(),
+            prefix,
+            manner,
+            leave_signal,
+            joining,
+            endpoints,
+            phase,
+            pending,
+        })
     }
 
     /// Returns a guard that a client holds until it has joined all of its rooms.
-    pub(crate) fn newcomer(&self) -> Rc<()> {
-        self.newcomers.clone()
+    pub(crate) fn joining_guard(&self) -> Rc<()> {
+        self.joining.clone()
     }
 
     /// The number of clients that have not yet joined all of their rooms.
-    pub(crate) fn newcomers(&self) -> usize {
-        Rc::strong_count(&self.newcomers) - 1
+    pub(crate) fn joining(&self) -> usize {
+        Rc::strong_count(&self.joining) - 1
     }
 
     /// The endpoint for a client's connection attempt. Attempts cycle through the endpoints, starting at `home`.
-    pub(crate) fn door(&self, home: usize, attempt: usize) -> Option<Door> {
-        let doors = self.doors.borrow();
-        doors.get((home + attempt) % doors.len().max(1)).cloned()
+    pub(crate) fn endpoint(&self, home: usize, attempt: usize) -> Option<Door> {
+        let endpoints = self.endpoints.borrow();
+        endpoints.get((home + attempt) % endpoints.len().max(1)).cloned()
     }
 
     /// All endpoints as `(name, URL)`, starting at `home`.
-    pub(crate) fn doors_from(&self, home: usize) -> Vec<(String, String)> {
-        let doors = self.doors.borrow();
-        let named = |door: &Door| (door.name.clone(), door.url());
-        doors.iter().cycle().skip(home % doors.len().max(1)).take(doors.len()).map(named).collect()
+    pub(crate) fn endpoints_from(&self, home: usize) -> Vec<(String, String)> {
+        let endpoints = self.endpoints.borrow();
+        let named = |endpoint: &Door| (endpoint.name.clone(), endpoint.url());
+        endpoints.iter().cycle().skip(home % endpoints.len().max(1)).take(endpoints.len()).map(named).collect()
     }
 
     /// Replaces the endpoints after nodes were added or removed.
-    pub(crate) fn set_doors(&self, doors: Vec<Door>) {
-        *self.doors.borrow_mut() = doors;
+    pub(crate) fn set_endpoints(&self, endpoints: Vec<Door>) {
+        *self.endpoints.borrow_mut() = endpoints;
     }
 
     /// Subscribes to the phase.
@@ -136,17 +146,17 @@ impl Stage {
     /// Registers a counter for one client's pending operations.
     pub(crate) fn counter(&self) -> Rc<Cell<usize>> {
         let counter = Rc::new(Cell::new(0));
-        self.open.borrow_mut().push(counter.clone());
+        self.pending.borrow_mut().push(counter.clone());
         counter
     }
 
     /// The number of pending operations of all clients.
-    pub(crate) fn open(&self) -> usize {
-        self.open.borrow().iter().map(|counter| counter.get()).sum()
+    pub(crate) fn pending(&self) -> usize {
+        self.pending.borrow().iter().map(|counter| counter.get()).sum()
     }
 
     /// Records an action of the test, such as a kill.
     pub(crate) fn mark(&self, what: &str) {
-        self.recorder.add("test", What::Mark { what: what.to_owned() });
+        self.recorder.add("test", Event::Mark { what: what.to_owned() });
     }
 }

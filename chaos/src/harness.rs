@@ -9,16 +9,16 @@ use std::time::Duration;
 use anyhow::{Context as _, Result, bail};
 use clap::Args;
 
-use crate::cluster::{Cluster, Triple};
-use crate::dice::Dice;
-use crate::fleet::Load;
+use crate::cluster::{Cluster, ReplicaSet};
+use crate::load::Load;
 use crate::network::Network;
 use crate::record::Entry;
+use crate::rng::Rng;
 use crate::round::{Fault, Round, Rounds};
-use crate::stage::{Door, Manner};
+use crate::round_state::{Door, Manner};
 
 /// How long the cluster may take to become healthy, at the start and after a fault.
-const HEAL_PATIENCE: Duration = Duration::from_secs(60);
+const HEALTH_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Options common to all scenarios.
 #[derive(Clone, Debug, Args)]
@@ -62,85 +62,88 @@ impl Options {
 pub(crate) struct Skipped(pub(crate) String);
 
 /// Runs several rounds on one cluster.
-pub(crate) struct Test {
+pub(crate) struct Harness {
     pub(crate) cluster: Cluster,
-    pub(crate) dice: Dice,
+    pub(crate) rng: Rng,
     pub(crate) rooms: Vec<String>,
     rounds: Rounds,
     /// How often live nodes have been declared down so far.
-    given_up: usize,
+    false_suspicions: usize,
     /// If set, the only endpoint that clients use, such as a load balancer.
-    door: Option<Door>,
+    endpoint: Option<Door>,
 }
 
-impl Test {
+impl Harness {
     /// Starts `nodes` of at most `size` nodes and waits until they are healthy. Also returns the time taken.
     pub(crate) async fn start(
         options: Options,
         nodes: usize,
         size: usize,
         network: Option<Network>,
-    ) -> Result<(Test, Duration)> {
+    ) -> Result<(Harness, Duration)> {
         println!("seed {}, logs and records in {}", options.seed, options.dir.display());
         let mut cluster = Cluster::new(&options.binary, &options.dir, size, network, &options.drain)?;
         let record = options.dir.join("record.jsonl");
         (0..nodes).try_for_each(|index| cluster.start(index))?;
-        let formed = cluster.healed(HEAL_PATIENCE).await.context("the cluster does not form")?;
+        let formed = cluster.wait_healthy(HEALTH_TIMEOUT).await.context("the cluster does not form")?;
         let copies = cluster.report(0).await.context("gw-0 does not reply")?.copies();
         if copies < options.copies {
             return Err(
                 Skipped(format!("these nodes keep {copies} copies of a message, not {}", options.copies)).into()
             );
         }
-        let (rooms, dice) = (options.load.names(), Dice::new(options.seed));
+        let (rooms, rng) = (options.load.names(), Rng::new(options.seed));
         let rounds = Rounds::new(options.load, options.manner, options.pause_max, &record)?;
-        let test = Test { cluster, dice, rooms, rounds, given_up: 0, door: None };
+        let test = Harness { cluster, rng, rooms, rounds, false_suspicions: 0, endpoint: None };
         Ok((test, formed))
     }
 
     /// Makes clients connect only to this endpoint.
-    pub(crate) fn set_door(&mut self, door: Door) {
-        self.door = Some(door);
+    pub(crate) fn set_endpoint(&mut self, endpoint: Door) {
+        self.endpoint = Some(endpoint);
     }
 
-    fn doors(&self) -> Vec<Door> {
-        self.door.as_ref().map_or_else(|| self.cluster.doors(), |door| vec![door.clone()])
+    fn endpoints(&self) -> Vec<Door> {
+        self.endpoint.as_ref().map_or_else(|| self.cluster.endpoints(), |endpoint| vec![endpoint.clone()])
     }
 
     /// Waits until the cluster is healthy and, with replication, can lose a node.
-    pub(crate) async fn whole(&mut self) -> Result<()> {
-        self.cluster.healed(HEAL_PATIENCE).await.map(drop)
+    pub(crate) async fn wait_healthy(&mut self) -> Result<()> {
+        self.cluster.wait_healthy(HEALTH_TIMEOUT).await.map(drop)
     }
 
     /// The replica set of each room.
-    pub(crate) async fn triples(&self) -> Result<BTreeMap<String, Triple>> {
-        let mut triples = BTreeMap::new();
+    pub(crate) async fn replica_sets(&self) -> Result<BTreeMap<String, ReplicaSet>> {
+        let mut replica_sets = BTreeMap::new();
         for room in &self.rooms {
-            triples.insert(room.clone(), self.cluster.explain(room).await?);
+            replica_sets.insert(room.clone(), self.cluster.explain(room).await?);
         }
-        Ok(triples)
+        Ok(replica_sets)
     }
 
     /// Starts all clients, see [`Rounds::begin`].
     pub(crate) async fn begin(&mut self, publishes: impl Fn(usize, &str) -> bool) -> Result<Round> {
-        self.rounds.begin(self.doors(), publishes).await
+        self.rounds.begin(self.endpoints(), publishes).await
     }
 
     /// Waits until the cluster is healthy, then ends and checks the round. Returns the recorded entries.
     pub(crate) async fn end(&mut self, round: Round, fault: Fault) -> Result<Vec<Entry>> {
-        round.set_doors(self.doors());
-        let healed = self.cluster.healed(HEAL_PATIENCE).await?;
-        let seen = self.rounds.end(round, fault, &self.cluster.doors(), healed).await?;
-        let given_up = self.cluster.given_up();
-        if given_up > self.given_up {
-            println!("  live nodes were declared down {} times in this round", given_up - self.given_up);
+        round.set_doors(self.endpoints());
+        let healed = self.cluster.wait_healthy(HEALTH_TIMEOUT).await?;
+        let seen = self.rounds.end(round, fault, &self.cluster.endpoints(), healed).await?;
+        let false_suspicions = self.cluster.false_suspicions();
+        if false_suspicions > self.false_suspicions {
+            println!(
+                "  live nodes were declared down {} times in this round",
+                false_suspicions - self.false_suspicions
+            );
         }
-        self.given_up = given_up;
+        self.false_suspicions = false_suspicions;
         Ok(seen.entries)
     }
 
     /// Records the result of an additional check.
-    pub(crate) fn demand(&mut self, what: &str, held: bool) {
+    pub(crate) fn check(&mut self, what: &str, held: bool) {
         self.rounds.demand(what, held);
     }
 

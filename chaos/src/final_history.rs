@@ -8,36 +8,37 @@ use std::time::Duration;
 use anyhow::{Context as _, Result, bail};
 use tokio::time::{sleep, timeout};
 
-use crate::packet::{Answer, Packet, question};
-use crate::record::{Item, Place, Recorder, What};
-use crate::stage::Door;
-use crate::wire::Wire;
+use crate::connection::Connection;
+use crate::packet::{Packet, Reply, request};
+use crate::record::{Event, Item, Position, Recorder};
+use crate::round_state::Door;
 
 const PAGE: u32 = 1000;
-const ANSWER_PATIENCE: Duration = Duration::from_secs(10);
+const REPLY_TIMEOUT: Duration = Duration::from_secs(10);
 const ATTEMPTS: u32 = 20;
 const RETRY: Duration = Duration::from_millis(250);
 
 /// Records the history of each room as each node returns it.
-pub(crate) async fn read(recorder: &Recorder, doors: &[Door], rooms: &[String]) -> Result<()> {
-    for door in doors {
-        let mut wire = Wire::connect(door).await.with_context(|| format!("cannot connect to {}", door.name))?;
-        let mut asked = 0;
+pub(crate) async fn read(recorder: &Recorder, endpoints: &[Door], rooms: &[String]) -> Result<()> {
+    for endpoint in endpoints {
+        let mut connection =
+            Connection::connect(endpoint).await.with_context(|| format!("cannot connect to {}", endpoint.name))?;
+        let mut last_id = 0;
         for room in rooms {
-            let (at, items) = history(&mut wire, room, &mut asked)
+            let (at, items) = history(&mut connection, room, &mut last_id)
                 .await
-                .with_context(|| format!("{} did not return the history of {room}", door.name))?;
-            let who = format!("auditor at {}", door.name);
-            recorder.add(&who, What::History { room: room.clone(), at, items });
+                .with_context(|| format!("{} did not return the history of {room}", endpoint.name))?;
+            let who = format!("auditor at {}", endpoint.name);
+            recorder.add(&who, Event::History { room: room.clone(), at, items });
         }
     }
     Ok(())
 }
 
 /// Returns a room's position and all its messages, oldest first. Pages are read from newest to oldest.
-async fn history(wire: &mut Wire, room: &str, asked: &mut u64) -> Result<(Place, Vec<Item>)> {
+async fn history(connection: &mut Connection, room: &str, last_id: &mut u64) -> Result<(Position, Vec<Item>)> {
     let (mut head, mut items, mut seen) = (None, Vec::new(), HashSet::new());
-    let mut from: Option<Place> = None;
+    let mut from: Option<Position> = None;
     loop {
         let argument = match &from {
             Some(at) => {
@@ -45,7 +46,7 @@ async fn history(wire: &mut Wire, room: &str, asked: &mut u64) -> Result<(Place,
             }
             None => serde_json::json!({ "room": room, "limit": PAGE, "reverse": true }),
         };
-        let page = ask(wire, asked, &argument).await?;
+        let page = request_page(connection, last_id, &argument).await?;
         head = head.or(page.at);
         let new: Vec<Item> = page.items.into_iter().filter(|item| seen.insert(item.at.clone())).collect();
         let done = page.complete || new.is_empty();
@@ -59,21 +60,21 @@ async fn history(wire: &mut Wire, room: &str, asked: &mut u64) -> Result<(Place,
     Ok((head.context("the reply has no position")?, items))
 }
 
-async fn ask(wire: &mut Wire, asked: &mut u64, argument: &serde_json::Value) -> Result<Answer> {
+async fn request_page(connection: &mut Connection, last_id: &mut u64, argument: &serde_json::Value) -> Result<Reply> {
     for _ in 0..ATTEMPTS {
-        *asked += 1;
-        wire.say(&question(*asked, "room:history", argument));
-        let answer = timeout(ANSWER_PATIENCE, async {
+        *last_id += 1;
+        connection.send(&request(*last_id, "room:history", argument));
+        let reply = timeout(REPLY_TIMEOUT, async {
             loop {
-                if let Packet::Ack { id, answer } = Packet::read(&wire.packet().await?)
-                    && id == *asked
+                if let Packet::Ack { id, reply } = Packet::read(&connection.receive().await?)
+                    && id == *last_id
                 {
-                    return anyhow::Ok(answer);
+                    return anyhow::Ok(reply);
                 }
             }
         });
-        match answer.await.context("the request timed out")?? {
-            Ok(answer) => return Ok(answer),
+        match reply.await.context("the request timed out")?? {
+            Ok(reply) => return Ok(reply),
             Err(refusal) if ["overloaded", "timeout"].contains(&refusal.code.as_str()) => sleep(RETRY).await,
             Err(refusal) => bail!("refused: {}", refusal.code),
         }

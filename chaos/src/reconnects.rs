@@ -4,26 +4,26 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::record::{Entry, What};
+use crate::record::{Entry, Event};
 
 const SECOND_NS: u64 = 1_000_000_000;
 
 /// The times of all reconnects, in order. A session's first connection does not count.
-pub(crate) fn comings(entries: &[Entry]) -> Vec<u64> {
+pub(crate) fn reconnect_times(entries: &[Entry]) -> Vec<u64> {
     let mut seen: BTreeMap<&str, bool> = BTreeMap::new();
-    let came = |entry: &Entry| matches!(entry.what, What::Connected { .. }).then_some(entry.t);
+    let came = |entry: &Entry| matches!(entry.what, Event::Connected { .. }).then_some(entry.t);
     let again = entries.iter().filter(|entry| came(entry).is_some());
     again.filter(|entry| seen.insert(&entry.who, true).is_some()).filter_map(came).collect()
 }
 
 /// The number of clients that lost their connection at or after `since`, whether or not they reconnected.
-pub(crate) fn cut_off(entries: &[Entry], since: u64) -> usize {
-    let lost = |entry: &&Entry| entry.t >= since && matches!(entry.what, What::Disconnected { .. });
+pub(crate) fn disconnected_since(entries: &[Entry], since: u64) -> usize {
+    let lost = |entry: &&Entry| entry.t >= since && matches!(entry.what, Event::Disconnected { .. });
     entries.iter().filter(lost).map(|entry| &entry.who).collect::<BTreeSet<_>>().len()
 }
 
 /// The largest number of these timestamps in any one-second window.
-pub(crate) fn most_in_a_second(ascending: &[u64]) -> usize {
+pub(crate) fn peak_per_second(ascending: &[u64]) -> usize {
     let within = |index: usize| {
         let end = ascending[index] + SECOND_NS;
         ascending[index..].iter().take_while(|at| **at < end).count()
@@ -38,29 +38,29 @@ pub(crate) fn outages(entries: &[Entry]) -> Vec<u64> {
     #[derive(Default)]
     struct Session<'a> {
         rooms: BTreeSet<&'a str>,
-        back: BTreeSet<&'a str>,
-        away: Option<u64>,
+        rejoined: BTreeSet<&'a str>,
+        disconnected_at: Option<u64>,
     }
     let mut sessions: BTreeMap<&str, Session<'_>> = BTreeMap::new();
     let mut outages = Vec::new();
     for Entry { t, who, what } in entries {
         let session = sessions.entry(who).or_default();
-        if let What::Disconnected { .. } = what
-            && session.away.is_none()
+        if let Event::Disconnected { .. } = what
+            && session.disconnected_at.is_none()
             && !session.rooms.is_empty()
         {
-            (session.away, session.back) = (Some(*t), BTreeSet::new());
-        } else if *what == What::Left {
-            session.away = None;
-        } else if let What::Returned { recovered: true } = what
-            && let Some(away) = session.away.take()
+            (session.disconnected_at, session.rejoined) = (Some(*t), BTreeSet::new());
+        } else if *what == Event::Left {
+            session.disconnected_at = None;
+        } else if let Event::Returned { recovered: true } = what
+            && let Some(away) = session.disconnected_at.take()
         {
             outages.push((t - away) / 1_000_000);
-        } else if let What::Joined { room, .. } = what {
+        } else if let Event::Joined { room, .. } = what {
             session.rooms.insert(room);
-            session.back.insert(room);
-            if session.back.len() == session.rooms.len()
-                && let Some(away) = session.away.take()
+            session.rejoined.insert(room);
+            if session.rejoined.len() == session.rooms.len()
+                && let Some(away) = session.disconnected_at.take()
             {
                 outages.push((t - away) / 1_000_000);
             }
@@ -68,30 +68,30 @@ pub(crate) fn outages(entries: &[Entry]) -> Vec<u64> {
     }
     // The outage of a client that never reconnected lasts until the last entry.
     let end = entries.last().map_or(0, |entry| entry.t);
-    outages.extend(sessions.values().filter_map(|session| Some((end - session.away?) / 1_000_000)));
+    outages.extend(sessions.values().filter_map(|session| Some((end - session.disconnected_at?) / 1_000_000)));
     outages
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::record::Place;
+    use crate::record::Position;
 
-    fn entry(t_ms: u64, who: &str, what: What) -> Entry {
+    fn entry(t_ms: u64, who: &str, what: Event) -> Entry {
         Entry { t: t_ms * 1_000_000, who: who.to_owned(), what }
     }
 
     fn connected(t_ms: u64, who: &str) -> Entry {
-        entry(t_ms, who, What::Connected { node: "gw-0".to_owned() })
+        entry(t_ms, who, Event::Connected { node: "gw-0".to_owned() })
     }
 
     fn gone(t_ms: u64, who: &str) -> Entry {
-        entry(t_ms, who, What::Disconnected { why: "closed".to_owned() })
+        entry(t_ms, who, Event::Disconnected { why: "closed".to_owned() })
     }
 
     fn joined(t_ms: u64, who: &str, room: &str) -> Entry {
-        let at = Place { epoch: "e".to_owned(), offset: 1 };
-        entry(t_ms, who, What::Joined { room: room.to_owned(), at, since: None, recovered: None, items: Vec::new() })
+        let at = Position { epoch: "e".to_owned(), offset: 1 };
+        entry(t_ms, who, Event::Joined { room: room.to_owned(), at, since: None, recovered: None, items: Vec::new() })
     }
 
     #[test]
@@ -114,22 +114,22 @@ mod tests {
     }
 
     #[test]
-    fn only_those_count_as_back_who_had_been_there() {
+    fn a_first_connection_is_not_a_reconnect() {
         let entries = [connected(0, "a"), connected(5, "b"), gone(9, "a"), connected(20, "a"), connected(30, "b")];
-        assert_eq!(comings(&entries), [20_000_000, 30_000_000]);
+        assert_eq!(reconnect_times(&entries), [20_000_000, 30_000_000]);
     }
 
     #[test]
-    fn whoever_is_cut_off_counts_once_and_whether_he_comes_back_or_not() {
+    fn a_disconnected_client_counts_once_whether_or_not_it_reconnects() {
         let entries = [gone(1, "c"), connected(5, "c"), gone(9, "a"), gone(12, "a"), gone(15, "b"), connected(20, "a")];
-        assert_eq!([0, 9, 13].map(|since| cut_off(&entries, since * 1_000_000)), [3, 2, 1]);
+        assert_eq!([0, 9, 13].map(|since| disconnected_since(&entries, since * 1_000_000)), [3, 2, 1]);
     }
 
     #[test]
-    fn the_fullest_second_begins_anywhere() {
+    fn the_peak_window_can_start_at_any_time() {
         let at = |ms: u64| ms * 1_000_000;
         let moments = [at(0), at(900), at(950), at(1_000), at(1_899), at(1_901)];
-        assert_eq!(most_in_a_second(&moments), 4);
-        assert_eq!(most_in_a_second(&[]), 0);
+        assert_eq!(peak_per_second(&moments), 4);
+        assert_eq!(peak_per_second(&[]), 0);
     }
 }

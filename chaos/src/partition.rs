@@ -11,13 +11,13 @@ use clap::Args;
 use tokio::time::{Instant, sleep};
 
 use crate::clock;
+use crate::harness::{Harness, Options};
 use crate::network::Network;
 use crate::round::Fault;
-use crate::test::{Options, Test};
 
 /// Options of `chaos cut`.
 #[derive(Clone, Debug, Args)]
-pub(crate) struct CutArgs {
+pub(crate) struct PartitionArgs {
     /// Number of partitions; the nodes are isolated in turn.
     #[arg(long, default_value_t = 3)]
     rounds: usize,
@@ -42,58 +42,62 @@ pub(crate) struct LossArgs {
 }
 
 /// Partitions one node from the other two. Returns true if every round was clean.
-pub(crate) async fn run(args: CutArgs) -> Result<bool> {
+pub(crate) async fn run(args: PartitionArgs) -> Result<bool> {
     let network = Network::create(3)?;
-    let (mut test, _) = Test::start(args.options, 3, 3, Some(network)).await?;
+    let (mut harness, _) = Harness::start(args.options, 3, 3, Some(network)).await?;
     for turn in 0..args.rounds {
-        let alone = turn % 3;
+        let isolated = turn % 3;
         let halves: BTreeMap<String, bool> =
-            test.rooms.iter().enumerate().map(|(number, room)| (room.clone(), number % 2 == 0)).collect();
-        let round = test.begin(|node, room| node != alone || halves.get(room).copied().unwrap_or(false)).await?;
+            harness.rooms.iter().enumerate().map(|(number, room)| (room.clone(), number % 2 == 0)).collect();
+        let round = harness.begin(|node, room| node != isolated || halves.get(room).copied().unwrap_or(false)).await?;
         sleep(Duration::from_secs(1)).await;
-        test.whole().await?;
+        harness.wait_healthy().await?;
         let at = clock::now_ns();
-        round.stage.mark(&format!("isolate {}", test.cluster.name(alone)));
-        network_of(&test)?.cut(alone)?;
+        round.state.mark(&format!("isolate {}", harness.cluster.name(isolated)));
+        network_of(&harness)?.isolate(isolated)?;
         sleep(Duration::from_secs(args.seconds)).await;
-        network_of(&test)?.heal()?;
-        round.stage.mark("network restored");
-        let what = format!("{} isolated for {} s", test.cluster.name(alone), args.seconds);
+        network_of(&harness)?.restore()?;
+        round.state.mark("network restored");
+        let what = format!("{} isolated for {} s", harness.cluster.name(isolated), args.seconds);
         let split: BTreeSet<String> = halves.into_iter().filter(|(_, both)| *both).map(|(room, _)| room).collect();
-        let affected = test.rooms.iter().cloned().collect();
-        test.end(round, Fault { what, at, affected, split, apart: Some(test.cluster.name(alone).to_owned()) }).await?;
+        let affected = harness.rooms.iter().cloned().collect();
+        harness
+            .end(round, Fault { what, at, affected, split, apart: Some(harness.cluster.name(isolated).to_owned()) })
+            .await?;
     }
-    test.finish().await
+    harness.finish().await
 }
 
 /// Drops packets for a while. Returns true if no node was declared down and the round was clean.
 pub(crate) async fn loss(args: LossArgs) -> Result<bool> {
     let network = Network::create(3)?;
-    let (mut test, _) = Test::start(args.options, 3, 3, Some(network)).await?;
-    let round = test.begin(|_, _| true).await?;
+    let (mut harness, _) = Harness::start(args.options, 3, 3, Some(network)).await?;
+    let round = harness.begin(|_, _| true).await?;
     let at = clock::now_ns();
-    round.stage.mark(&format!("{} % loss", args.percent));
-    network_of(&test)?.lose(args.percent)?;
+    round.state.mark(&format!("{} % loss", args.percent));
+    network_of(&harness)?.drop_packets(args.percent)?;
     let (begin, mut deaths) = (Instant::now(), BTreeSet::new());
     while begin.elapsed() < Duration::from_secs(args.seconds) {
         sleep(Duration::from_millis(500)).await;
-        for index in test.cluster.running() {
-            if let Some(report) = test.cluster.report(index).await {
-                let down =
-                    report.down().into_iter().map(|node| format!("{} declared {node} down", test.cluster.name(index)));
+        for index in harness.cluster.running() {
+            if let Some(report) = harness.cluster.report(index).await {
+                let down = report
+                    .down()
+                    .into_iter()
+                    .map(|node| format!("{} declared {node} down", harness.cluster.name(index)));
                 deaths.extend(down);
             }
         }
     }
-    network_of(&test)?.heal()?;
-    round.stage.mark("network restored");
+    network_of(&harness)?.restore()?;
+    round.state.mark("network restored");
     let what = format!("{} % of packets lost for {} s", args.percent, args.seconds);
-    let affected = test.rooms.iter().cloned().collect();
-    test.end(round, Fault { what, at, affected, ..Fault::default() }).await?;
-    test.demand(&format!("no node was declared down: {deaths:?}"), deaths.is_empty());
-    test.finish().await
+    let affected = harness.rooms.iter().cloned().collect();
+    harness.end(round, Fault { what, at, affected, ..Fault::default() }).await?;
+    harness.check(&format!("no node was declared down: {deaths:?}"), deaths.is_empty());
+    harness.finish().await
 }
 
-fn network_of(test: &Test) -> Result<&Network> {
-    test.cluster.network().context("the nodes do not run in a virtual network")
+fn network_of(harness: &Harness) -> Result<&Network> {
+    harness.cluster.network().context("the nodes do not run in a virtual network")
 }

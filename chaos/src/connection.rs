@@ -13,18 +13,18 @@ use tokio::time::{Instant, timeout, timeout_at};
 use tokio_rustls::client::TlsStream;
 use tokio_util::either::Either;
 
-use crate::stage::Door;
+use crate::round_state::Door;
 
 /// A fixed mask is enough: masking only protects proxies from browser scripts.
 const MASK: [u8; 4] = [0x5a, 0xc3, 0x3c, 0xa5];
 /// The timeout for connecting, including the Socket.IO handshake.
-const CONNECT_PATIENCE: Duration = Duration::from_secs(3);
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
 /// The read timeout. It exceeds the `ping_interval` that the test nodes are configured with.
-const SILENCE: Duration = Duration::from_secs(5);
+const READ_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The reason why a connection ended.
 #[derive(Debug, thiserror::Error)]
-pub(crate) enum WireError {
+pub(crate) enum ConnectionError {
     #[error("{0}")]
     Io(#[from] std::io::Error),
     #[error("frames: {0}")]
@@ -32,48 +32,49 @@ pub(crate) enum WireError {
     #[error("closed")]
     Closed,
     #[error("timed out")]
-    Silent,
+    TimedOut,
     #[error("expected {wanted}, received {seen}")]
     Unexpected { wanted: &'static str, seen: String },
 }
 
 /// A WebSocket connection to a node, joined to namespace `/`.
-pub(crate) struct Wire {
+pub(crate) struct Connection {
     stream: Either<TcpStream, TlsStream<TcpStream>>,
     rest: BytesMut,
     out: BytesMut,
-    heard: Instant,
+    last_read: Instant,
 }
 
-impl Wire {
+impl Connection {
     /// Opens a WebSocket to the endpoint and connects to namespace `/`.
-    pub(crate) async fn connect(door: &Door) -> Result<Wire, WireError> {
-        timeout(CONNECT_PATIENCE, Wire::enter(door)).await.unwrap_or(Err(WireError::Silent))
+    pub(crate) async fn connect(endpoint: &Door) -> Result<Connection, ConnectionError> {
+        timeout(CONNECT_TIMEOUT, Connection::handshake(endpoint)).await.unwrap_or(Err(ConnectionError::TimedOut))
     }
 
-    async fn enter(door: &Door) -> Result<Wire, WireError> {
-        let tcp = TcpStream::connect(door.address).await?;
+    async fn handshake(endpoint: &Door) -> Result<Connection, ConnectionError> {
+        let tcp = TcpStream::connect(endpoint.address).await?;
         tcp.set_nodelay(true)?;
-        let stream = match &door.trust {
-            Some(trust) => Either::Right(trust.greet(tcp).await?),
+        let stream = match &endpoint.trust {
+            Some(trust) => Either::Right(trust.handshake(tcp).await?),
             None => Either::Left(tcp),
         };
-        let mut wire = Wire { stream, rest: BytesMut::new(), out: BytesMut::new(), heard: Instant::now() };
+        let mut connection =
+            Connection { stream, rest: BytesMut::new(), out: BytesMut::new(), last_read: Instant::now() };
         let request = format!(
             "GET /socket.io/?EIO=4&transport=websocket HTTP/1.1\r\nHost: {}\r\nConnection: Upgrade\r\n\
              Upgrade: websocket\r\nSec-WebSocket-Version: 13\r\nSec-WebSocket-Key: bG9hZHRlc3Qta2V5LTAwMQ==\r\n\r\n",
-            door.address
+            endpoint.address
         );
-        wire.stream.write_all(request.as_bytes()).await?;
-        wire.stream.flush().await?;
-        wire.upgraded().await?;
-        wire.expect("0{", "an open packet").await?;
-        wire.say("40");
-        wire.expect("40{", "a CONNECT reply").await?;
-        Ok(wire)
+        connection.stream.write_all(request.as_bytes()).await?;
+        connection.stream.flush().await?;
+        connection.upgraded().await?;
+        connection.expect("0{", "an open packet").await?;
+        connection.send("40");
+        connection.expect("40{", "a CONNECT reply").await?;
+        Ok(connection)
     }
 
-    async fn upgraded(&mut self) -> Result<(), WireError> {
+    async fn upgraded(&mut self) -> Result<(), ConnectionError> {
         loop {
             if let Some(end) = self.rest.windows(4).position(|bytes| bytes == b"\r\n\r\n") {
                 let head = self.rest.split_to(end + 4);
@@ -83,29 +84,29 @@ impl Wire {
                 return Err(unexpected("an upgrade", &String::from_utf8_lossy(&head)));
             }
             if self.stream.read_buf(&mut self.rest).await? == 0 {
-                return Err(WireError::Closed);
+                return Err(ConnectionError::Closed);
             }
         }
     }
 
-    async fn expect(&mut self, start: &str, wanted: &'static str) -> Result<(), WireError> {
-        let packet = self.packet().await?;
+    async fn expect(&mut self, start: &str, wanted: &'static str) -> Result<(), ConnectionError> {
+        let packet = self.receive().await?;
         if packet.starts_with(start) { Ok(()) } else { Err(unexpected(wanted, &packet)) }
     }
 
     /// Queues a packet. It is written during the next call of `receive`.
-    pub(crate) fn say(&mut self, packet: &str) {
+    pub(crate) fn send(&mut self, packet: &str) {
         let mut frame = Vec::new();
         put_masked_text(&mut frame, &[packet.as_bytes()], MASK);
         self.out.extend_from_slice(&frame);
     }
 
     /// Writes the queued packets and returns the next packet that is not a heartbeat. Cancel safe.
-    pub(crate) async fn packet(&mut self) -> Result<String, WireError> {
+    pub(crate) async fn receive(&mut self) -> Result<String, ConnectionError> {
         loop {
-            while let Some(packet) = self.whole()? {
+            while let Some(packet) = self.next_buffered()? {
                 match packet.as_str() {
-                    "2" => self.say("3"),
+                    "2" => self.send("3"),
                     _ => return Ok(packet),
                 }
             }
@@ -115,18 +116,18 @@ impl Wire {
                 self.stream.flush().await?;
                 self.stream.read_buf(&mut self.rest).await
             };
-            if timeout_at(self.heard + SILENCE, step).await.map_err(|_| WireError::Silent)?? == 0 {
-                return Err(WireError::Closed);
+            if timeout_at(self.last_read + READ_TIMEOUT, step).await.map_err(|_| ConnectionError::TimedOut)?? == 0 {
+                return Err(ConnectionError::Closed);
             }
-            self.heard = Instant::now();
+            self.last_read = Instant::now();
         }
     }
 
-    fn whole(&mut self) -> Result<Option<String>, WireError> {
+    fn next_buffered(&mut self) -> Result<Option<String>, ConnectionError> {
         while let Some((opcode, payload, length)) = next_frame(&self.rest)? {
             let packet = match opcode {
                 Opcode::Text => Some(String::from_utf8_lossy(&self.rest[payload]).into_owned()),
-                Opcode::Close => return Err(WireError::Closed),
+                Opcode::Close => return Err(ConnectionError::Closed),
                 Opcode::Binary | Opcode::Ping | Opcode::Pong => None,
             };
             self.rest.advance(length);
@@ -141,10 +142,10 @@ impl Wire {
 impl Door {
     /// Whether a new client can connect to this endpoint.
     pub async fn lets_in(&self) -> bool {
-        Wire::connect(self).await.is_ok()
+        Connection::connect(self).await.is_ok()
     }
 }
 
-fn unexpected(wanted: &'static str, seen: &str) -> WireError {
-    WireError::Unexpected { wanted, seen: seen.chars().take(120).collect() }
+fn unexpected(wanted: &'static str, seen: &str) -> ConnectionError {
+    ConnectionError::Unexpected { wanted, seen: seen.chars().take(120).collect() }
 }
