@@ -4,17 +4,13 @@
 //! not have.
 
 use anyhow::{Context, Result, bail};
-use std::collections::BTreeSet;
 use std::ops::AddAssign;
-use std::path::PathBuf;
 
 /// The numbers of tests that passed and failed.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Count {
     pub(crate) passed: u64,
     pub(crate) failed: u64,
-    /// How many of those that passed did so on their second try only.
-    pub(crate) flaky: u64,
 }
 
 impl Count {
@@ -23,18 +19,12 @@ impl Count {
 
     /// A count with these numbers.
     pub(crate) const fn of(passed: u64, failed: u64) -> Count {
-        Count { passed, failed, flaky: 0 }
+        Count { passed, failed }
     }
 
     /// This many passed, none failed.
     pub(crate) fn passed(passed: usize) -> Count {
         Count::of(passed as u64, 0)
-    }
-
-    /// What came of it all when those that failed had a second try.
-    pub(crate) fn after(self, second: Count) -> Count {
-        let mended = self.failed.saturating_sub(second.failed);
-        Count { passed: self.passed + mended, failed: self.failed - mended, flaky: self.flaky + mended }
     }
 }
 
@@ -42,7 +32,6 @@ impl AddAssign for Count {
     fn add_assign(&mut self, other: Count) {
         self.passed += other.passed;
         self.failed += other.failed;
-        self.flaky += other.flaky;
     }
 }
 
@@ -55,7 +44,6 @@ pub(crate) fn nextest(output: &str) -> Result<Count> {
         match word {
             "passed" => count.passed += number(previous)?,
             "failed" | "timed" => count.failed += number(previous)?,
-            "flaky" => count.flaky += number(previous)?,
             _ => {}
         }
         previous = word;
@@ -92,13 +80,6 @@ pub(crate) fn node(output: &str) -> Result<Count> {
     };
     let failed = value("fail")? + value("cancelled")?;
     something_ran(Count::of(value("pass")?, failed), "node")
-}
-
-/// The files in which Node's own runner saw a test fail, each once, from lines like `test at rooms.test.mjs:12:3`.
-pub(crate) fn node_failed(output: &str) -> Vec<PathBuf> {
-    let places = output.lines().filter_map(|line| line.strip_prefix("test at "));
-    let files = places.filter_map(|place| place.rsplitn(3, ':').nth(2)).map(PathBuf::from);
-    files.collect::<BTreeSet<_>>().into_iter().collect()
 }
 
 /// Python's unittest: `Ran 12 tests in 3.2s`, then `OK` or `FAILED (failures=1, errors=2)`.
@@ -139,16 +120,6 @@ mod tests {
         assert_eq!(nextest(ok).unwrap(), Count::of(45, 0));
         let bad = "  Summary [   1.0s] 3 tests run: 1 passed, 1 failed, 1 timed out, 7 skipped\n  FAIL x\n";
         assert_eq!(nextest(bad).unwrap(), Count::of(1, 2));
-        let flaky = "  Summary [   1.0s] 9 tests run: 9 passed (1 slow, 2 flaky), 0 skipped\n";
-        assert_eq!(nextest(flaky).unwrap(), Count { passed: 9, failed: 0, flaky: 2 });
-    }
-
-    #[test]
-    fn a_second_try_mends_only_what_passes_then() {
-        assert_eq!(Count::of(7, 3).after(Count::of(4, 0)), Count { passed: 10, failed: 0, flaky: 3 });
-        assert_eq!(Count::of(7, 3).after(Count::of(4, 2)), Count { passed: 8, failed: 2, flaky: 1 });
-        // Another test of the same file may fail in its stead.
-        assert_eq!(Count::of(7, 1).after(Count::of(4, 2)), Count::of(7, 1));
     }
 
     #[test]
@@ -165,14 +136,6 @@ mod tests {
         assert_eq!(node(spec).unwrap(), Count::of(3, 1));
         assert_eq!(node(&spec.replace('ℹ', "#")).unwrap(), Count::of(3, 1));
         assert_eq!(node(&spec.replace("cancelled 0", "cancelled 2")).unwrap(), Count::of(3, 3));
-    }
-
-    #[test]
-    fn files_with_a_failed_test_are_named_once() {
-        let spec = "✖ failing tests:\n\ntest at b.test.mjs:3:27\n✖ x (7ms)\n  at b.test.mjs:9:1\n\ntest at a.test.mjs:1:1\n\
-                    ✖ y (1ms)\n\ntest at b.test.mjs:40:3\n✖ z (1ms)\n";
-        assert_eq!(node_failed(spec), ["a.test.mjs", "b.test.mjs"].map(PathBuf::from));
-        assert!(node_failed("ℹ fail 0\n").is_empty());
     }
 
     #[test]

@@ -172,7 +172,7 @@ fn run_test(mut command: Command, test: &str, count: fn(&str) -> Result<counts::
     let output = command.output().with_context(|| format!("cannot run {test}"))?;
     let text = String::from_utf8_lossy(&output.stdout).into_owned() + &String::from_utf8_lossy(&output.stderr);
     match count(&text).with_context(|| text.clone())? {
-        counts::Count { passed: 0, failed: 0, .. } => bail!("no test is called {test}"),
+        counts::Count { passed: 0, failed: 0 } => bail!("no test is called {test}"),
         counts::Count { failed: 0, .. } => Ok(None),
         counts::Count { failed, .. } => Ok(Some(format!("{failed} failed: {test}"))),
     }

@@ -73,9 +73,6 @@ pub(crate) fn test(only: &[String], list: bool) -> Result<bool> {
         println!("\nstep `{step}` failed: {error:#}\nto run it alone: cargo xtask test --only {step}");
     }
     println!("\nall steps took {:.0} s", start.elapsed().as_secs_f64());
-    if total.flaky > 0 {
-        println!("{} passed on their second try only: each is a flaw to mend, see what failed above", total.flaky);
-    }
     println!("{} passed, {} failed", total.passed, total.failed);
     Ok(failure.is_none())
 }
@@ -178,11 +175,9 @@ fn e2e_js() -> Result<Count> {
 fn client() -> Result<Count> {
     install::npm()?;
     let folder = install::client()?;
-    tried_twice(counts::node, |_| {
-        let mut node = run::command("node");
-        node.args(["--test", "--test-concurrency=1", "--test-reporter=spec", "test/"]).current_dir(&folder);
-        run::tee(with_binaries(&mut node)?)
-    })
+    let mut node = run::command("node");
+    node.args(["--test", "--test-concurrency=1", "--test-reporter=spec", "test/"]).current_dir(&folder);
+    counted(&run::tee(with_binaries(&mut node)?)?, counts::node)
 }
 
 fn browser() -> Result<Count> {
@@ -202,36 +197,21 @@ fn node_tests(wanted: impl Fn(&str) -> bool) -> Result<Count> {
         .collect();
     files.sort();
     let chromium = install::chromium()?;
-    tried_twice(counts::node, |before| {
-        // The second time only files in which something failed, one at a time.
-        let failed = before.map(counts::node_failed);
-        let at_once = if failed.is_some() { "--test-concurrency=1" } else { "--test-concurrency=2" };
-        let mut node = run::command("node");
-        node.args(["--test", at_once, "--test-reporter=spec"]).args(failed.as_ref().unwrap_or(&files));
-        node.current_dir(&folder).env("CHROMIUM", &chromium);
-        run::tee(with_binaries(node.env("STARLING_SCREENSHOTS", run::target().join("screenshots")))?)
-    })
+    let mut node = run::command("node");
+    node.args(["--test", "--test-concurrency=2", "--test-reporter=spec"]).args(&files);
+    node.current_dir(&folder).env("CHROMIUM", &chromium);
+    counted(
+        &run::tee(with_binaries(node.env("STARLING_SCREENSHOTS", run::target().join("screenshots")))?)?,
+        counts::node,
+    )
 }
 
 fn e2e_python() -> Result<Count> {
     install::npm()?;
     let program = install::python()?;
-    tried_twice(counts::unittest, |_| {
-        let mut python = run::command(&program);
-        python.args(["-m", "unittest", "discover", "-v", "-p", "*_test.py"]).current_dir(install::e2e());
-        run::tee(with_binaries(&mut python)?)
-    })
-}
-
-/// Runs a suite, and once more if something in it fails: then `suite` is given what it printed the first time.
-fn tried_twice(read: fn(&str) -> Result<Count>, suite: impl Fn(Option<&str>) -> Result<Finished>) -> Result<Count> {
-    let first = suite(None)?;
-    let count = counted(&first, read)?;
-    if count.failed == 0 {
-        return Ok(count);
-    }
-    println!("\n--- {} failed: a second try", count.failed);
-    Ok(count.after(counted(&suite(Some(&first.output))?, read)?))
+    let mut python = run::command(&program);
+    python.args(["-m", "unittest", "discover", "-v", "-p", "*_test.py"]).current_dir(install::e2e());
+    counted(&run::tee(with_binaries(&mut python)?)?, counts::unittest)
 }
 
 /// Parses a test runner's counts. A runner that reports no failure but exits non-zero is an error.
@@ -269,18 +249,6 @@ mod tests {
         let (total, failure) = run_all(steps.iter());
         assert_eq!(total, Count::of(1, 1));
         assert_eq!(failure.unwrap().0, "broken");
-    }
-
-    #[test]
-    fn what_fails_is_tried_once_more_and_told_as_flaky_or_failed() {
-        let suite = |second: &'static str| {
-            tried_twice(counts::libtest, move |before| {
-                let line = before.map_or("FAILED. 3 passed; 1 failed", |_| second);
-                run::tee(run::command("echo").arg(format!("test result: {line}")))
-            })
-        };
-        assert_eq!(suite("ok. 1 passed; 0 failed").unwrap(), Count { passed: 4, failed: 0, flaky: 1 });
-        assert_eq!(suite("FAILED. 0 passed; 1 failed").unwrap(), Count::of(3, 1));
     }
 
     #[test]
