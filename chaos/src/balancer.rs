@@ -11,11 +11,12 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use anyhow::{Context as _, Result};
-use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _, copy_bidirectional};
+use tokio::io::copy_bidirectional;
 use tokio::net::{TcpListener, TcpStream};
 use tokio::time::{interval, sleep, timeout};
 use tokio_util::task::TaskTracker;
 
+use crate::http;
 use crate::round_state::Door;
 
 /// The interval and the timeout of readiness probes.
@@ -123,21 +124,7 @@ async fn probe(backends: Rc<Vec<Backend>>, index: usize) {
     let mut turn = interval(PROBE_INTERVAL);
     loop {
         turn.tick().await;
-        backend
-            .ready
-            .set(timeout(PROBE_INTERVAL, is_ready(backend.admin)).await.is_ok_and(|ready| ready.unwrap_or(false)));
+        let probe = timeout(PROBE_INTERVAL, http::get(backend.admin, "/readyz")).await;
+        backend.ready.set(matches!(probe, Ok(Ok(_))));
     }
-}
-
-async fn is_ready(admin: SocketAddr) -> std::io::Result<bool> {
-    Ok(get(admin, "/readyz").await?.split(' ').nth(1) == Some("200"))
-}
-
-/// Sends a GET to an admin port and returns the raw response, including its headers.
-pub(crate) async fn get(admin: SocketAddr, path: &str) -> std::io::Result<String> {
-    let mut tcp = TcpStream::connect(admin).await?;
-    tcp.write_all(format!("GET {path} HTTP/1.0\r\nHost: {admin}\r\n\r\n").as_bytes()).await?;
-    let mut response = String::new();
-    tcp.read_to_string(&mut response).await?;
-    Ok(response)
 }

@@ -16,7 +16,8 @@ use serde::Deserialize;
 use tokio::process::{Child, Command};
 use tokio::time::{Instant, sleep, timeout};
 
-use crate::balancer::{self, Backend};
+use crate::balancer::Backend;
+use crate::http;
 use crate::network::Network;
 use crate::ports::free_ports;
 use crate::round_state::Door;
@@ -274,7 +275,7 @@ impl Cluster {
     pub(crate) async fn metric(&self, name: &str) -> Result<f64> {
         let mut sum = 0.0;
         for index in self.running() {
-            let text = balancer::get(self.nodes[index].admin, "/metrics").await?;
+            let text = http::get(self.nodes[index].admin, "/metrics").await?;
             let value = text.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(' ')?.parse::<f64>().ok());
             sum += value.with_context(|| format!("{} has no {name}", self.name(index)))?;
         }

@@ -26,7 +26,7 @@ pub(crate) struct KillArgs {
 }
 
 /// The roles of the killed node, in round order.
-const ROLES: [&str; 3] = ["owner", "replica", "witness"];
+pub(crate) const ROLES: [&str; 3] = ["owner", "replica", "witness"];
 
 /// Runs the rounds. Returns true if every round was clean.
 pub(crate) async fn run(args: KillArgs) -> Result<bool> {

@@ -18,6 +18,7 @@ mod cluster;
 mod connection;
 mod final_history;
 mod harness;
+mod http;
 mod kill;
 mod load;
 mod network;

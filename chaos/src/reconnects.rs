@@ -4,9 +4,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use crate::clock::SECOND_NS;
 use crate::record::{Entry, Event};
-
-const SECOND_NS: u64 = 1_000_000_000;
 
 /// The times of all reconnects, in order. A session's first connection does not count.
 pub(crate) fn reconnect_times(entries: &[Entry]) -> Vec<u64> {

@@ -10,7 +10,7 @@ use clap::Args;
 use tokio::time::{Instant, sleep};
 
 use crate::balancer::Balancer;
-use crate::clock;
+use crate::clock::{self, SECOND_NS};
 use crate::harness::{Harness, Options};
 use crate::pause::percentile;
 use crate::reconnects::{outages, peak_per_second, reconnect_times};
@@ -19,7 +19,6 @@ use crate::round::Fault;
 use crate::round_state::Manner;
 use crate::sessions;
 
-const SECOND_NS: u64 = 1_000_000_000;
 /// How long after a node's exit its last client may still reconnect.
 const RECONNECT_NS: u64 = 3 * SECOND_NS;
 

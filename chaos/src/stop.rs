@@ -11,7 +11,7 @@ use tokio::time::sleep;
 
 use crate::clock;
 use crate::harness::{Harness, Options};
-use crate::kill::{affected_rooms, choose};
+use crate::kill::{ROLES, affected_rooms, choose};
 use crate::round::Fault;
 
 /// Options of `chaos stop`.
@@ -33,7 +33,7 @@ pub(crate) async fn run(args: StopArgs) -> Result<bool> {
     for turn in 0..args.rounds {
         let round = harness.begin(|_, _| true).await?;
         let replica_sets = harness.replica_sets().await?;
-        let role = ["owner", "replica", "witness"][turn as usize % 3];
+        let role = ROLES[turn as usize % ROLES.len()];
         let (victim, what) = choose(&mut harness, &replica_sets, role)?;
         let length = args.lengths.get(turn as usize % args.lengths.len().max(1)).copied().unwrap_or(1_000);
         sleep(Duration::from_millis(harness.rng.between(200, 2000))).await;

@@ -6,7 +6,7 @@
 //!
 //! Invariant: it uses release binaries, because a debug build cannot serve hundreds of clients in time.
 
-use crate::{install, run};
+use crate::install;
 use anyhow::Result;
 use clap::Args;
 
@@ -27,9 +27,6 @@ pub(crate) struct Options {
 /// Builds the release binary and runs the script; true when nothing was lost, repeated or refused.
 pub(crate) fn command(options: &Options) -> Result<bool> {
     install::balancers()?;
-    let mut script = install::release_script("any_node.mjs")?;
-    for (name, value) in [("clients", options.clients), ("seconds", options.seconds), ("every", options.every)] {
-        script.arg(format!("--{name}={value}"));
-    }
-    Ok(run::tee(&mut script)?.success)
+    let options = [("clients", options.clients), ("seconds", options.seconds), ("every", options.every)];
+    install::run_release_script("any_node.mjs", &options)
 }

@@ -8,9 +8,6 @@ use clap::Args;
 use std::path::PathBuf;
 use std::process::Command;
 
-/// The exit code for "skipped". It is passed on, so that a skipped run counts neither as a pass nor as a failure.
-const EXIT_SKIPPED: i32 = 77;
-
 /// The released version, from which `upgrade` starts unless `--from` names a binary.
 const RELEASED: &str = "439ba1d";
 
@@ -52,8 +49,8 @@ pub(crate) fn command(options: &Options) -> Result<bool> {
         chaos.arg("--from").arg(build_released(options.debug)?);
     }
     let ended = chaos.env("STARLING_E2E", install::e2e()).status().context("cannot start chaos")?;
-    if ended.code() == Some(EXIT_SKIPPED) {
-        std::process::exit(EXIT_SKIPPED);
+    if ended.code() == Some(run::EXIT_SKIPPED) {
+        std::process::exit(run::EXIT_SKIPPED);
     }
     Ok(ended.success())
 }

@@ -2,7 +2,7 @@
 //!
 //! This file builds the release binary and runs `xtask/e2e/default_limits.mjs`.
 
-use crate::{install, run};
+use crate::install;
 use anyhow::Result;
 use clap::Args;
 
@@ -23,9 +23,6 @@ pub(crate) struct Options {
 /// Runs the trial; true when no client was refused and no event was lost, repeated or reordered.
 pub(crate) fn command(options: &Options) -> Result<bool> {
     install::balancers()?;
-    let mut script = install::release_script("default_limits.mjs")?;
-    for (name, value) in [("clients", options.clients), ("seconds", options.seconds), ("every", options.every)] {
-        script.arg(format!("--{name}={value}"));
-    }
-    Ok(run::tee(&mut script)?.success)
+    let options = [("clients", options.clients), ("seconds", options.seconds), ("every", options.every)];
+    install::run_release_script("default_limits.mjs", &options)
 }

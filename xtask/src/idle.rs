@@ -8,16 +8,16 @@
 
 mod clients;
 
-use crate::{clock, run};
+use crate::run;
+use crate::server::{Server, free_port};
 use anyhow::{Context, Result, bail};
 use clap::Args;
 use clients::Clients;
-use std::net::{Ipv4Addr, SocketAddr, TcpListener, TcpStream};
+use std::net::{Ipv4Addr, SocketAddr};
 use std::path::{Path, PathBuf};
-use std::process::{Child, Stdio};
+use std::process::Stdio;
 use std::time::Duration;
 
-const START_LIMIT: Duration = Duration::from_secs(15);
 /// The time limit for the first heartbeat. It exceeds the server's ping interval.
 const HEARTBEAT_LIMIT: Duration = Duration::from_secs(60);
 
@@ -81,11 +81,11 @@ fn measure(binary: &Path, connections: u32) -> Result<Run> {
     if data.exists() {
         std::fs::remove_dir_all(&data)?;
     }
-    let (server, address) = Server::start(binary, &data)?;
-    let before = server.resident()?;
+    let (server, address) = start(binary, &data)?;
+    let before = resident_kib(&server)?;
     let mut clients = Clients::open(address, connections)?;
     clients.answer_one_heartbeat(HEARTBEAT_LIMIT)?;
-    let after = server.resident()?;
+    let after = resident_kib(&server)?;
     drop(clients);
     drop(server);
     std::fs::remove_dir_all(&data)?;
@@ -94,55 +94,25 @@ fn measure(binary: &Path, connections: u32) -> Result<Run> {
     Ok(Run { before, after, per_connection })
 }
 
-/// A server process, ended when dropped.
-struct Server(Child);
-
-impl Server {
-    fn start(binary: &Path, data: &Path) -> Result<(Server, SocketAddr)> {
-        let [address, admin, mesh] = [free_address()?, free_address()?, free_address()?];
-        let mut command = run::command(binary);
-        command.args(["serve", "--node", "idle-0", "--data-dir"]).arg(data);
-        for (flag, address) in [("--listen", address), ("--admin-listen", admin), ("--mesh-listen", mesh)] {
-            command.args([flag, &address.to_string()]);
-        }
-        command.stdout(Stdio::null()).stderr(Stdio::null());
-        let mut server = Server(command.spawn().context("cannot start the server")?);
-        let start = clock::now();
-        while TcpStream::connect(address).is_err() {
-            if let Some(status) = server.0.try_wait()? {
-                bail!("the server exited during startup: {status}");
-            }
-            if start.elapsed() > START_LIMIT {
-                bail!("the server does not listen after {} s", START_LIMIT.as_secs());
-            }
-            std::thread::sleep(Duration::from_millis(50));
-        }
-        Ok((server, address))
+/// Starts a node with the default configuration on free ports. Returns it with its client address.
+fn start(binary: &Path, data: &Path) -> Result<(Server, SocketAddr)> {
+    let [port, admin, mesh] = [free_port()?, free_port()?, free_port()?];
+    let mut command = run::command(binary);
+    command.args(["serve", "--node", "idle-0", "--data-dir"]).arg(data).stderr(Stdio::null());
+    for (flag, port) in [("--listen", port), ("--admin-listen", admin), ("--mesh-listen", mesh)] {
+        command.args([flag, &format!("127.0.0.1:{port}")]);
     }
-
-    /// The resident memory of the process, in KiB.
-    fn resident(&self) -> Result<u64> {
-        let status =
-            std::fs::read_to_string(format!("/proc/{}/status", self.0.id())).context("the server has exited")?;
-        resident(&status).context("the process status has no VmRSS line")
-    }
+    Ok((Server::start(&mut command, port)?, (Ipv4Addr::LOCALHOST, port).into()))
 }
 
-impl Drop for Server {
-    fn drop(&mut self) {
-        // It may have ended by itself; then there is nothing to kill and its code is collected below.
-        drop(self.0.kill());
-        drop(self.0.wait());
-    }
+/// The resident memory of the server process, in KiB.
+fn resident_kib(server: &Server) -> Result<u64> {
+    let status = std::fs::read_to_string(format!("/proc/{}/status", server.pid())).context("the server has exited")?;
+    resident(&status).context("the process status has no VmRSS line")
 }
 
 fn resident(status: &str) -> Option<u64> {
     status.lines().find_map(|line| line.strip_prefix("VmRSS:"))?.trim().strip_suffix(" kB")?.parse().ok()
-}
-
-/// An address that was free a moment ago.
-fn free_address() -> Result<SocketAddr> {
-    Ok(TcpListener::bind((Ipv4Addr::LOCALHOST, 0))?.local_addr()?)
 }
 
 #[cfg(test)]

@@ -86,54 +86,43 @@ pub(crate) fn client() -> Result<PathBuf> {
 
 /// `openssl`, which creates the certificates of the TLS suites and computes signatures in shell examples.
 pub(crate) fn openssl() -> Result<()> {
-    if run::which(&["openssl"]).is_none() {
-        apt(&["openssl"])?;
-    }
-    Ok(())
+    programs(&[("openssl", "openssl")])
 }
 
 /// nginx and HAProxy, which the load balancer suite runs in front of the nodes.
 pub(crate) fn balancers() -> Result<()> {
-    let missing: Vec<&str> = ["nginx", "haproxy"].into_iter().filter(|name| find_program(name).is_none()).collect();
-    if missing.is_empty() { Ok(()) } else { apt(&missing) }
+    programs(&[("nginx", "nginx"), ("haproxy", "haproxy")])
 }
 
 /// `make`, which builds the allocator.
 fn make() -> Result<()> {
-    if run::which(&["make"]).is_some() { Ok(()) } else { apt(&["make"]) }
+    programs(&[("make", "make")])
 }
 
 /// Valgrind, which counts instructions.
 pub(crate) fn valgrind() -> Result<()> {
-    if run::which(&["valgrind"]).is_some() { Ok(()) } else { apt(&["valgrind"]) }
+    programs(&[("valgrind", "valgrind")])
 }
 
 /// The tools that localset needs to build its image and its network namespaces.
 pub(crate) fn localset_tools() -> Result<()> {
-    let packages = [("buildah", "buildah"), ("nft", "nftables"), ("ip", "iproute2")];
-    let missing: Vec<&str> =
-        packages.iter().filter(|(name, _)| find_program(name).is_none()).map(|(_, package)| *package).collect();
-    if missing.is_empty() { Ok(()) } else { apt(&missing) }
+    programs(&[("buildah", "buildah"), ("nft", "nftables"), ("ip", "iproute2")])
 }
 
 /// `redis-server`, which the Redis bridge suite starts.
 pub(crate) fn redis() -> Result<()> {
-    if run::which(&["redis-server"]).is_some() { Ok(()) } else { apt(&["redis-server"]) }
+    programs(&[("redis-server", "redis-server")])
 }
 
 /// The nats-server that Starling is measured against.
 pub(crate) fn nats() -> Result<PathBuf> {
-    if find_program("nats-server").is_none() {
-        apt(&["nats-server"])?;
-    }
+    programs(&[("nats-server", "nats-server")])?;
     find_program("nats-server").context("no nats-server found: install one")
 }
 
 /// Prometheus and `promtool`, which check the alerts and the dashboard.
 pub(crate) fn prometheus() -> Result<PathBuf> {
-    if run::which(&["prometheus"]).is_none() {
-        apt(&["prometheus"])?;
-    }
+    programs(&[("prometheus", "prometheus")])?;
     run::which(&["prometheus"]).context("no Prometheus found: install one with its promtool")
 }
 
@@ -145,12 +134,7 @@ pub(crate) fn library(package: &str) -> Result<()> {
 
 /// Ruby and PHP, in which the documentation shows how a backend publishes.
 pub(crate) fn languages() -> Result<()> {
-    let missing: Vec<&str> = [("ruby", "ruby"), ("php", "php-cli")]
-        .iter()
-        .filter(|(name, _)| run::which(&[name]).is_none())
-        .map(|(_, package)| *package)
-        .collect();
-    if missing.is_empty() { Ok(()) } else { apt(&missing) }
+    programs(&[("ruby", "ruby"), ("php", "php-cli")])
 }
 
 /// Creates a Python virtual environment with the packages of `xtask/e2e/requirements.txt`, and returns its interpreter.
@@ -206,6 +190,13 @@ pub(crate) fn kubectl() -> Result<PathBuf> {
     Ok(binary)
 }
 
+/// Installs the package of each `(program, package)` pair whose program is missing.
+fn programs(wanted: &[(&str, &str)]) -> Result<()> {
+    let missing: Vec<&str> =
+        wanted.iter().filter(|(name, _)| find_program(name).is_none()).map(|(_, package)| *package).collect();
+    if missing.is_empty() { Ok(()) } else { apt(&missing) }
+}
+
 /// Finds a program on the search path or in `/usr/sbin`.
 fn find_program(name: &str) -> Option<PathBuf> {
     run::which(&[name]).or_else(|| Some(Path::new("/usr/sbin").join(name)).filter(|file| file.is_file()))
@@ -219,6 +210,13 @@ pub(crate) fn release_script(name: &str) -> Result<Command> {
     script.arg(e2e().join(name));
     script.env("STARLING_BIN", release.join("starling")).env("LOADTEST_BIN", release.join("loadtest"));
     Ok(script)
+}
+
+/// Runs [`release_script`] with these options as `--NAME=VALUE`. Returns whether the script succeeded.
+pub(crate) fn run_release_script(name: &str, options: &[(&str, u32)]) -> Result<bool> {
+    let mut script = release_script(name)?;
+    script.args(options.iter().map(|(name, value)| format!("--{name}={value}")));
+    Ok(run::tee(&mut script)?.success)
 }
 
 /// The folder of the end-to-end tests.

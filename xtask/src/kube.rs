@@ -101,6 +101,11 @@ pub(crate) fn rendered(from: &Path, file: &Path) -> Result<Vec<Value>> {
     objects(file)
 }
 
+/// The elements of a JSON array; empty for any other value.
+fn array(value: &Value) -> &[Value] {
+    value.as_array().map_or(&[], Vec::as_slice)
+}
+
 /// The sample ingress manifests, one file per product.
 fn samples() -> Result<Vec<PathBuf>> {
     let files = std::fs::read_dir(run::root().join("k8s/samples"))?;

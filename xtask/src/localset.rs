@@ -14,8 +14,6 @@ use serde_json::Value;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-/// The exit code for "skipped". It is passed on, so that a skipped run counts neither as a pass nor as a failure.
-const EXIT_SKIPPED: i32 = 77;
 /// The folder of the overlays that only the trials use.
 const TRIALS: &str = "k8s/localset/overlays";
 
@@ -39,7 +37,7 @@ pub(crate) struct Options {
 
 /// Renders and builds what the command needs, then runs `localset`.
 pub(crate) fn command(options: &Options) -> Result<bool> {
-    let Some(mut localset) = prepare(options)? else { std::process::exit(EXIT_SKIPPED) };
+    let Some(mut localset) = prepare(options)? else { std::process::exit(run::EXIT_SKIPPED) };
     Ok(localset.args(&options.localset).status().context("cannot start localset")?.success())
 }
 
@@ -69,7 +67,7 @@ fn prepare(options: &Options) -> Result<Option<Command>> {
     if install::is_root() {
         install::localset_tools()?;
     }
-    if run::command(&program).arg("check").status()?.code() == Some(EXIT_SKIPPED) {
+    if run::command(&program).arg("check").status()?.code() == Some(run::EXIT_SKIPPED) {
         return Ok(None);
     }
     let dir = run::target().join("localset");

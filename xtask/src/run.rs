@@ -8,6 +8,9 @@ use std::io::{BufRead, BufReader};
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
+/// The exit code for "skipped". It is passed on, so that a skipped run counts neither as a pass nor as a failure.
+pub(crate) const EXIT_SKIPPED: i32 = 77;
+
 /// The root of the repository. The run-time value from cargo takes precedence, because two clones that share a target
 /// directory may run a binary that was built in the other clone.
 pub(crate) fn root() -> PathBuf {

@@ -26,15 +26,12 @@ pub(crate) struct Options {
 
 /// Builds the release binaries and runs the soak test. Returns true if every guarantee held.
 pub(crate) fn command(options: &Options) -> Result<bool> {
-    let mut script = install::release_script("soak.mjs")?;
-    for (name, value) in [("seconds", options.seconds), ("rate", options.rate), ("members", options.members)] {
-        script.arg(format!("--{name}={value}"));
-    }
-    Ok(run::tee(&mut script)?.success)
+    let options = [("seconds", options.seconds), ("rate", options.rate), ("members", options.members)];
+    install::run_release_script("soak.mjs", &options)
 }
 
 /// Builds the release binaries and runs the test that floods one room.
 pub(crate) fn hot_room() -> Result<bool> {
     println!("{}, commit {}", run::machine()?, run::commit()?);
-    Ok(run::tee(&mut install::release_script("hot_room.mjs")?)?.success)
+    install::run_release_script("hot_room.mjs", &[])
 }

@@ -54,9 +54,7 @@ pub(crate) fn burst(options: &Burst) -> Result<bool> {
 
 /// Kills a node during bursts of publishes. Returns true if every round passed.
 pub(crate) fn kill(options: &Kill) -> Result<bool> {
-    let mut script = install::release_script("kill_store.mjs")?;
-    script.arg(format!("--rounds={}", options.rounds)).arg(format!("--sync-ms={}", options.sync_ms));
-    Ok(run::tee(&mut script)?.success)
+    install::run_release_script("kill_store.mjs", &[("rounds", options.rounds), ("sync-ms", options.sync_ms)])
 }
 
 /// Runs every damage case. Returns true if all passed.

@@ -12,10 +12,11 @@ use bytesize::ByteSize;
 use rustix::process::Signal;
 use tokio::time::{Instant, sleep};
 
-use super::api::{self, Api};
+use super::api::Api;
 use super::throttle::Throttle;
 use super::usage::{self, Usage};
 use crate::cluster::Cluster;
+use crate::http;
 use crate::status::Report;
 
 /// How often a starting or stopping process is polled.
@@ -113,7 +114,7 @@ impl Nodes {
     /// Waits until a started node is ready, and sends it requests from then on.
     pub(super) async fn ready(&self, node: usize) -> Result<()> {
         let (began, address) = (Instant::now(), self.cluster.admin(node));
-        while let Err(error) = api::get(address, "/readyz").await {
+        while let Err(error) = http::get(address, "/readyz").await {
             self.ensure_running()?;
             ensure!(began.elapsed() < self.timeout, "gw-{node} was not ready in {:?}: {error:#}", self.timeout);
             sleep(PROCESS_POLL).await;
@@ -152,7 +153,7 @@ impl Nodes {
     }
 
     async fn check_safe(&self, node: usize) -> Result<()> {
-        let report: Report = serde_json::from_str(&api::get(self.cluster.admin(node), "/api/cluster").await?)?;
+        let report: Report = serde_json::from_str(&http::get(self.cluster.admin(node), "/api/cluster").await?)?;
         ensure!(report.copies() >= 2, "it keeps {} copies of a message", report.copies());
         match report.problem(self.running().len()) {
             Some(risk) => bail!(risk),

@@ -2,7 +2,7 @@
 //!
 //! Invariant: the list of metrics comes from the reference page, which another test compares with what a node serves.
 
-use super::objects;
+use super::{array, objects};
 use crate::{install, run};
 use anyhow::{Context, Result, bail};
 use serde_json::Value;
@@ -29,10 +29,6 @@ pub(super) fn check(folder: &Path, metrics: &str) -> Result<usize> {
         bail!("{} findings in the alerts", findings.len());
     }
     Ok(cases.len())
-}
-
-fn array(value: &Value) -> &[Value] {
-    value.as_array().map_or(&[], Vec::as_slice)
 }
 
 /// The checks that `promtool` does not make.

@@ -5,6 +5,7 @@
 mod components;
 mod pods;
 
+use super::array;
 use serde_json::Value;
 use std::collections::BTreeMap;
 
@@ -92,10 +93,6 @@ impl<'a> Set<'a> {
     fn containers(&self) -> impl Iterator<Item = &'a Value> {
         containers(self.objects)
     }
-}
-
-fn array(value: &Value) -> &[Value] {
-    value.as_array().map_or(&[], Vec::as_slice)
 }
 
 fn name(object: &Value) -> &str {
