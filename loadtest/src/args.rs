@@ -1,4 +1,4 @@
-//! The command line. What it means once everything in it has been checked is in `settings`.
+//! Command-line arguments. They are validated into `Settings`.
 
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::path::PathBuf;
@@ -11,10 +11,11 @@ use crate::remote::WorkerArgs;
 use crate::scenario::Load;
 use crate::{exporter, trial};
 
-/// More source addresses than this are a typing error.
+/// Largest accepted range of source addresses; a larger one is probably a typo.
 const SOURCES_MAX: u32 = 1024;
 
-/// Measures a Socket.IO server honestly: open-loop load, latency from the intended send time, every message accounted for.
+/// Load-tests a Socket.IO server with open-loop load, latency measured from the intended send time, and every message
+/// accounted for.
 #[derive(Debug, Parser)]
 #[command(version, about)]
 pub(crate) struct Cli {
@@ -22,62 +23,63 @@ pub(crate) struct Cli {
     pub(crate) command: Command,
 }
 
-/// What to do.
+/// The subcommands.
 #[derive(Debug, Subcommand)]
 pub(crate) enum Command {
     /// Run a preset or a scenario file against one or more servers and report.
     Run(Box<RunArgs>),
-    /// Say what `run` would do, and whether it can, without connecting anywhere.
+    /// Validate a scenario and print its schedule, without connecting.
     Plan(Box<RunArgs>),
-    /// Find the highest rate at which every expectation holds, and what limits it.
+    /// Find the highest publish rate that meets every expectation, and the bottleneck.
     Find(Box<FindArgs>),
-    /// Compare the JSON reports of two runs: what changed, and what is only noise.
+    /// Compare the JSON reports of two runs, separating real changes from noise.
     Compare(CompareArgs),
-    /// Write the page, the table or the series of a JSON report.
+    /// Convert a JSON report to HTML, Markdown, CSV or a latency histogram.
     Report {
         /// A report that `run --json` wrote.
         file: PathBuf,
         #[command(flatten)]
         outputs: Outputs,
     },
-    /// List the presets, or print one as a file to begin your own with.
+    /// List the presets, or print one as a starting point for a scenario file.
     Scenario {
-        /// Its name.
+        /// The preset to print.
         name: Option<String>,
     },
     /// Print the JSON Schema of the reports.
     Schema,
-    /// Join a room while it is published to: everybody sees history and then live, without gap or repeat.
+    /// Check that clients joining a busy room receive history and then live messages without gaps or duplicates.
     Joins(trial::JoinsArgs),
-    /// Let most members of a room stop reading: what it costs the server and the others.
+    /// Measure how members that stop reading affect server memory and the latency of other members.
     Stalled(trial::StalledArgs),
-    /// Cut thousands of clients off that may come back to their sessions: what waiting for them costs the server.
+    /// Measure the server memory used by disconnected sessions that await recovery.
     Waiting(trial::WaitingArgs),
-    /// Publish ten times what the server takes: what it refuses, what memory it needs, when it is itself again.
+    /// Publish at ten times the server's capacity; measure refusals, memory and recovery time.
     Overload(trial::OverloadArgs),
-    /// Lend this machine to a `run` on another one.
+    /// Generate load on this machine for a `run` on another machine.
     Worker(WorkerArgs),
 }
 
-/// Everything `run` can be told.
+/// Arguments of `run`.
 #[derive(Clone, Debug, Args)]
 pub(crate) struct RunArgs {
     /// A preset (see `loadtest scenario`) or a scenario file.
     #[arg(value_name = "PRESET|FILE")]
     pub(crate) scenario: String,
-    /// A server, such as http://127.0.0.1:3000; several share members and publishers, and so do all addresses of a name.
+    /// Server URL, such as http://127.0.0.1:3000; repeatable. Clients are spread over all targets and over all
+    /// addresses of a host name.
     #[arg(long = "target", value_name = "URL", required = true)]
     pub(crate) targets: Vec<String>,
     #[command(flatten)]
     pub(crate) load: Load,
-    /// Generator processes. Default: as few as the limit of open files allows.
+    /// Number of generator processes. Default: the fewest that the open-file limit allows.
     #[arg(long, value_name = "N", help_heading = "Generator")]
     pub(crate) procs: Option<u32>,
-    /// Workers on other machines instead of processes here, such as 10.0.0.5:7070,10.0.0.6:7070; each runs `loadtest worker
-    /// --listen` with the same key. An address may stand there several times.
+    /// Use remote workers instead of local processes, such as 10.0.0.5:7070,10.0.0.6:7070. Each runs `loadtest worker
+    /// --listen` with the same key. Repeat an address to start several workers there.
     #[arg(long, value_name = "ADDRS", value_delimiter = ',', requires = "worker_key_file", help_heading = "Generator")]
     pub(crate) workers: Vec<SocketAddr>,
-    /// The file with the key of the workers.
+    /// File containing the key shared with the remote workers.
     #[arg(long, value_name = "FILE", help_heading = "Generator")]
     pub(crate) worker_key_file: Option<PathBuf>,
     /// Local addresses to connect from: a list, or ranges such as 127.0.0.2-9.
@@ -86,11 +88,11 @@ pub(crate) struct RunArgs {
     /// Allow targets that are not this machine.
     #[arg(long, help_heading = "Generator")]
     pub(crate) allow_remote: bool,
-    /// An admin address such as http://127.0.0.1:3001 whose /metrics are read every second; repeatable. Default: the port
-    /// behind each target's, where a Starling answers.
+    /// Admin URL, such as http://127.0.0.1:3001, whose /metrics is scraped every second; repeatable. Default: each
+    /// target's port plus one, if a Starling node responds there.
     #[arg(long = "admin", value_name = "URL", help_heading = "Servers")]
     pub(crate) admins: Vec<String>,
-    /// A server process on this machine whose CPU and memory are read; repeatable.
+    /// A local server process whose CPU and memory use is measured; repeatable.
     #[arg(long = "server-pid", value_name = "PID", help_heading = "Servers")]
     pub(crate) server_pids: Vec<i32>,
     /// Every line that is appended to this file during the run becomes a marker in the report.
@@ -98,35 +100,35 @@ pub(crate) struct RunArgs {
     pub(crate) marks: Option<PathBuf>,
     #[command(flatten)]
     pub(crate) outputs: Outputs,
-    /// One line a second instead of the live view.
+    /// Print one line per second instead of showing the live view.
     #[arg(long, help_heading = "Output")]
     pub(crate) plain: bool,
-    /// Tell the last second to Prometheus at this address while the run goes on: 127.0.0.1:9100, or :9100 for everybody.
+    /// Serve live Prometheus metrics at this address: 127.0.0.1:9100, or :9100 for all interfaces.
     #[arg(long, value_name = "ADDR", value_parser = exporter::parse_address, help_heading = "Output")]
     pub(crate) prometheus: Option<SocketAddr>,
 }
 
-/// Files to write.
+/// Report files to write.
 #[derive(Clone, Debug, Default, Args)]
 pub(crate) struct Outputs {
-    /// Write everything as JSON to this file; `-` is stdout (the text report then goes to stderr).
+    /// Write the full report as JSON; `-` is stdout (the text report then goes to stderr).
     #[arg(long, value_name = "FILE", help_heading = "Output")]
     pub(crate) json: Option<PathBuf>,
-    /// Write a page with plots: one file that needs nothing else.
+    /// Write a self-contained HTML page with plots.
     #[arg(long, value_name = "FILE", help_heading = "Output")]
     pub(crate) html: Option<PathBuf>,
-    /// Write one line for every second.
+    /// Write a CSV file with one row per second.
     #[arg(long, value_name = "FILE", help_heading = "Output")]
     pub(crate) csv: Option<PathBuf>,
     /// Write a Markdown table, for a pull request.
     #[arg(long, value_name = "FILE", help_heading = "Output")]
     pub(crate) md: Option<PathBuf>,
-    /// Write the latencies of the last step as HdrHistogram's plotter reads them, in milliseconds.
+    /// Write the delivery latencies of the last step in HdrHistogram's plot format, in milliseconds.
     #[arg(long, value_name = "FILE", help_heading = "Output")]
     pub(crate) hgrm: Option<PathBuf>,
 }
 
-/// Source addresses, as a type of their own so that one option gives many.
+/// Source addresses. A newtype, so that clap parses one option value into many addresses.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Sources(pub(crate) Vec<IpAddr>);
 
@@ -137,7 +139,7 @@ fn parse_sources(text: &str) -> Result<Sources, String> {
         if let Some((first, last)) = range(first, last) {
             let (first, last) = (u32::from(first), u32::from(last));
             if last < first || last - first >= SOURCES_MAX {
-                return Err(format!("`{piece}` is no range of 1 to {SOURCES_MAX} addresses"));
+                return Err(format!("`{piece}` is not a range of 1 to {SOURCES_MAX} addresses"));
             }
             sources.extend((first..=last).map(|address| IpAddr::V4(address.into())));
         } else {
@@ -147,7 +149,7 @@ fn parse_sources(text: &str) -> Result<Sources, String> {
     Ok(Sources(sources))
 }
 
-/// Of the last address the last number is enough.
+/// Parses the ends of an IPv4 range. `last` may be only the final octet.
 fn range(first: &str, last: &str) -> Option<(Ipv4Addr, Ipv4Addr)> {
     let first: Ipv4Addr = first.parse().ok()?;
     let [a, b, c, _] = first.octets();

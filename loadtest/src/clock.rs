@@ -1,21 +1,21 @@
-//! The only place that reads time.
+//! All clock access of the load generator.
 //!
-//! Everything is in nanoseconds of `CLOCK_MONOTONIC`, which all processes of one machine share: a stamp written by one
-//! worker can be compared with a reading in another. Workers on other machines are told by how much theirs differs.
+//! Times are nanoseconds of `CLOCK_MONOTONIC`, which all processes of one machine share, so timestamps of different
+//! workers are comparable. A remote worker adds an offset that the coordinator measures.
 
 use std::sync::atomic::{AtomicI64, Ordering};
 
 use rustix::time::{ClockId, Timespec, clock_gettime};
 
-/// What a worker on another machine adds to its clock.
+/// Offset from this machine's clock to the coordinator's; 0 on the coordinator's machine.
 static OFFSET_NS: AtomicI64 = AtomicI64::new(0);
 
-/// Makes this process tell the time of another machine from now on.
+/// Sets the offset that aligns [`now_ns`] with the coordinator's clock.
 pub(crate) fn adjust(offset_ns: i64) {
     OFFSET_NS.store(offset_ns, Ordering::Relaxed);
 }
 
-/// Nanoseconds since the monotonic origin of the machine that coordinates.
+/// The current time on the coordinator's monotonic clock, in nanoseconds.
 pub(crate) fn now_ns() -> u64 {
     nanoseconds(clock_gettime(ClockId::Monotonic)).saturating_add_signed(OFFSET_NS.load(Ordering::Relaxed))
 }
@@ -30,7 +30,7 @@ pub(crate) fn unix_seconds() -> u64 {
     nanoseconds(clock_gettime(ClockId::Realtime)) / 1_000_000_000
 }
 
-/// The timeout for a system call that shall return when the clock shows `deadline_ns`; `None` waits for ever.
+/// Converts a deadline to a system call timeout. Returns `None` (no timeout) for `u64::MAX`.
 pub(crate) fn until(deadline_ns: u64, now_ns: u64) -> Option<Timespec> {
     if deadline_ns == u64::MAX {
         return None;
@@ -41,7 +41,7 @@ pub(crate) fn until(deadline_ns: u64, now_ns: u64) -> Option<Timespec> {
     Some(Timespec { tv_sec: seconds, tv_nsec: rest })
 }
 
-/// Both clocks count from zero upwards, so the sign carries nothing.
+/// Converts a clock reading, which is never negative, to nanoseconds.
 fn nanoseconds(time: Timespec) -> u64 {
     u64::try_from(time.tv_sec).unwrap_or(0) * 1_000_000_000 + u64::try_from(time.tv_nsec).unwrap_or(0)
 }

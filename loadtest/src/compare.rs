@@ -1,8 +1,9 @@
-//! `loadtest compare`: what changed between runs, and what is only noise.
+//! `loadtest compare`: separates real changes between runs from noise.
 //!
-//! A run is cut into a few pieces of its time, each with its own median. A figure has changed when the pieces of all runs
-//! before and of all runs after do not overlap: with five pieces each, chance alone does that to less than one figure in a
-//! hundred. More pairs of runs make it surer, because two runs differ by more than two pieces of one.
+//! Each measurement is split into a few time windows, each with its own median. A metric has changed if the medians of
+//! all "before" runs and those of all "after" runs do not overlap. With five windows per side, that happens by chance
+//! for less than one metric in a hundred. More pairs of runs add confidence, because two runs vary more than two
+//! windows of one run.
 
 use std::path::PathBuf;
 
@@ -10,24 +11,24 @@ use serde_json::Value;
 
 use crate::report::{FileError, Written, count};
 
-/// Pieces that a measurement is cut into.
+/// Number of time windows that a measurement is split into.
 const PIECES: usize = 5;
 
-/// Everything `compare` can be told.
+/// Arguments of `compare`.
 #[derive(Clone, Debug, clap::Args)]
 pub(crate) struct CompareArgs {
-    /// Two reports of `run --json`, before and after; more pairs make it surer: BEFORE AFTER BEFORE AFTER.
+    /// Two reports of `run --json`. More pairs add confidence: BEFORE AFTER BEFORE AFTER.
     #[arg(value_name = "BEFORE AFTER", num_args = 2.., required = true)]
     reports: Vec<PathBuf>,
-    /// Exit with 99 if a figure became worse by more than this many percent, and it is no noise.
+    /// Exit with 99 if a metric regressed by more than this percentage and the change is not noise.
     #[arg(long, value_name = "PERCENT")]
     fail_over: Option<f64>,
 }
 
-/// A figure, and which way is better.
+/// A compared metric.
 struct Figure {
     name: &'static str,
-    /// Its value in one second of the record, if that has one.
+    /// Extracts the metric from one second of the timeline.
     of: fn(&Value) -> Option<f64>,
     more_is_better: bool,
 }
@@ -44,10 +45,10 @@ const FIGURES: [Figure; 5] = [
     },
 ];
 
-/// Numbers that must be zero; any change of them is one.
+/// Error counters that should be zero. A change in them is never treated as noise.
 const FAULTS: [&str; 4] = ["lost", "duplicated", "reordered", "disconnects"];
 
-/// What became of a figure.
+/// How a metric changed between the runs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Change {
     Better,
@@ -55,7 +56,7 @@ enum Change {
     Noise,
 }
 
-/// Prints the comparison; whether nothing became worse than allowed.
+/// Prints the comparison. Returns `false` if a regression exceeds `--fail-over`.
 ///
 /// # Errors
 /// A report cannot be read, or there is nothing to compare.
@@ -66,7 +67,7 @@ pub(crate) fn command(args: &CompareArgs) -> anyhow::Result<bool> {
     let side = |first: usize| reports.iter().skip(first).step_by(2).collect::<Vec<_>>();
     let (before, after) = (side(0), side(1));
     if let Some(difference) = different_parameters(before[0], after[0]) {
-        println!("not the same load: {difference}\n");
+        println!("the runs used different loads: {difference}\n");
     }
     let steps = before.iter().chain(&after).map(|report| steps(report).len()).min().unwrap_or(0);
     anyhow::ensure!(steps > 0, "a report without a measurement cannot be compared");
@@ -104,12 +105,12 @@ fn print_figure(figure: &Figure, before: &[&Value], after: &[&Value], step: usiz
     change != Change::Worse || fail_over.is_none_or(|most| percent.abs() <= most)
 }
 
-/// Better or worse only if no piece of one side is among those of the other. Both are sorted.
+/// Classifies two sorted lists of window medians. Overlapping ranges count as noise.
 fn change(before: &[f64], after: &[f64], more_is_better: bool) -> Change {
     let (Some(least), Some(most)) = (before.first(), before.last()) else { return Change::Noise };
     let (rose, fell) = (after.first() > Some(most), after.last() < Some(least));
     match (rose, fell) {
-        // One piece each overlaps with nothing and proves nothing.
+        // With so few windows, ranges often fail to overlap by chance.
         _ if before.len().min(after.len()) < 3 => Change::Noise,
         (false, false) => Change::Noise,
         (true, _) if more_is_better => Change::Better,
@@ -118,11 +119,11 @@ fn change(before: &[f64], after: &[f64], more_is_better: bool) -> Change {
     }
 }
 
-/// The medians of the pieces of a step.
+/// The median of each time window of a step.
 fn pieces(report: &Value, step: usize, of: fn(&Value) -> Option<f64>) -> Vec<f64> {
     let span = &steps_of(report, step)["span_s"];
     let (begin, end) = (span[0].as_f64().unwrap_or(0.0), span[1].as_f64().unwrap_or(0.0));
-    // The first second of a measurement has a part of the time before it.
+    // Skip the first second, which partly precedes the measurement.
     let within = |second: &&Value| second["at_s"].as_f64().is_some_and(|at| at > begin + 1.0 && at <= end);
     let seconds = report["timeline"]["seconds"].as_array().into_iter().flatten();
     let values: Vec<f64> = seconds.filter(within).filter_map(of).collect();
@@ -130,7 +131,7 @@ fn pieces(report: &Value, step: usize, of: fn(&Value) -> Option<f64>) -> Vec<f64
     values.chunks(size).filter_map(|piece| median(&mut piece.to_vec())).collect()
 }
 
-/// Sorts; the middle one.
+/// Sorts `values` and returns their median.
 fn median(values: &mut [f64]) -> Option<f64> {
     values.sort_by(f64::total_cmp);
     values.get(values.len() / 2).copied()
@@ -153,7 +154,7 @@ fn steps_of(report: &Value, step: usize) -> &Value {
     &report["steps"][step]
 }
 
-/// The first parameter that differs and matters.
+/// Describes the first load parameter that differs between two reports.
 fn different_parameters(before: &Value, after: &Value) -> Option<String> {
     const IRRELEVANT: [&str; 4] = ["targets", "admins", "server_pids", "expectations"];
     let parameters = before["parameters"].as_object()?;

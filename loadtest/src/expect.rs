@@ -1,7 +1,6 @@
-//! What a run must achieve: `deliver.p99<50ms`, `lost==0`, `rate>=100000`.
+//! Pass/fail conditions of a run, such as `deliver.p99<50ms`, `lost==0` or `rate>=100000`.
 //!
-//! Names are checked when the command line is read; a figure that a run does not have fails its expectation, because an
-//! unmeasured promise is not a kept one.
+//! Metric names are validated when the command line is parsed. An expectation on a metric that was not measured fails.
 
 use std::fmt;
 use std::str::FromStr;
@@ -11,46 +10,46 @@ use serde::Deserialize;
 
 use crate::client::Dialect;
 
-/// Holds wherever a server is measured at all.
+/// Expectations implied for every dialect.
 const ALWAYS: [&str; 4] = ["absent==0", "disconnects==0", "lost==0", "duplicated==0"];
-/// Holds where the server promises one order and an answer.
+/// Expectations implied for dialects that guarantee a single message order per room.
 const ORDERED: [&str; 4] = ["reordered==0", "orders<=1", "refused==0", "offsets_back==0"];
 
-/// A figure, a comparison and a bound.
+/// A metric, a comparison operator and a bound.
 #[derive(Clone, Debug, PartialEq, Deserialize)]
 #[serde(try_from = "String")]
 pub(crate) struct Expectation {
-    /// As it was written, for reports.
+    /// The original text, for reports.
     pub(crate) text: String,
-    /// What is compared.
+    /// The metric that is compared with the bound.
     pub(crate) figure: Figure,
     comparison: Comparison,
     bound: f64,
 }
 
-/// Everything that can be expected of.
+/// A metric that an expectation can refer to.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Figure {
     /// A percentile of a distribution, in milliseconds.
     Latency(Series, Quantile),
-    /// A number.
+    /// A count or rate.
     Count(Counter),
 }
 
-/// The distributions of a step.
+/// The latency distributions of a step.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Series {
     /// Intended send time to the arrival at a member.
     Deliver,
     /// Intended send time to the arrival at the last member.
     Last,
-    /// Intended send time to the answer to the publisher.
+    /// Intended send time to the publisher's ack.
     Publish,
-    /// Start of the TCP connection to the Socket.IO CONNECT answer.
+    /// Start of the TCP connection to the Socket.IO CONNECT reply.
     Connect,
-    /// Join request to its answer.
+    /// Join request to its ack.
     Join,
-    /// The end of a connection to being in the room again.
+    /// Connection loss until the member is back in its room.
     Reconnect,
     /// Intended to actual send time: how late the generator was.
     Slip,
@@ -67,22 +66,22 @@ pub(crate) enum Quantile {
     Max,
 }
 
-/// The plain numbers of a step.
+/// The counts and rates of a step.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Counter {
     Lost,
     Duplicated,
     Reordered,
-    /// Different orders seen in one room; 1 is what an ordered room has, 0 one that nobody stayed in.
+    /// Distinct message orders observed in one room: 1 for an ordered room, 0 if no member stayed connected.
     Orders,
-    /// Members that were not there when the measurement began.
+    /// Members that were not joined when the measurement began.
     Absent,
-    /// Members that were not there when it ended.
+    /// Members that were not joined when the measurement ended.
     Away,
     Disconnects,
-    /// Publishes that were answered with an error or not at all.
+    /// Publishes that were refused or never acked.
     Refused,
-    /// Answers whose offset did not rise.
+    /// Publish acks whose offset did not increase.
     OffsetsBack,
     /// Deliveries per second.
     Rate,
@@ -101,19 +100,17 @@ enum Comparison {
     Greater,
 }
 
-/// Why an expectation cannot be checked. Nothing was started.
+/// An expectation that cannot be parsed.
 #[derive(Debug, thiserror::Error, PartialEq, Eq)]
 pub(crate) enum ExpectationError {
     /// No `<`, `<=`, `==`, `>=` or `>`.
-    #[error("`{0}` compares nothing; write for example `deliver.p99<50ms` or `lost==0`")]
+    #[error("`{0}` has no comparison operator; write for example `deliver.p99<50ms` or `lost==0`")]
     NoComparison(String),
-    /// Not one of the names.
-    #[error("`{0}` is not a figure; there are {names}", names = names())]
+    /// The metric name is unknown.
+    #[error("unknown metric `{0}`; expected one of {names}", names = names())]
     UnknownFigure(String),
     /// The right side is not a number, or has no unit where one is needed.
-    #[error(
-        "`{0}` is not a bound for this figure; latencies need a unit such as `50ms`, other figures are plain numbers"
-    )]
+    #[error("`{0}` has an invalid bound; latencies need a unit such as `50ms`, other metrics are plain numbers")]
     BadBound(String),
 }
 
@@ -160,12 +157,12 @@ const COUNTERS: [(&str, Counter); 12] = [
     ("rss_per_connection", Counter::RssPerConnection),
 ];
 
-/// What people `asked` for, after what goes without saying of a server that speaks `dialect`.
+/// Prepends the expectations that `dialect` implies to those the user `requested`.
 pub(crate) fn with_implied(dialect: &Dialect, asked: Vec<Expectation>) -> Vec<Expectation> {
     let ordered = matches!(dialect, Dialect::Room | Dialect::Unacked);
     let implied = ALWAYS.into_iter().chain(ORDERED.into_iter().filter(|_| ordered));
     let implied: Vec<Expectation> = implied.filter_map(|text| text.parse().ok()).collect();
-    // Who writes `lost<10` means it instead of the stricter rule and not beside it.
+    // An explicit expectation such as `lost<10` replaces the implied one for the same metric.
     let figures: Vec<Figure> = asked.iter().map(|it| it.figure).collect();
     implied.into_iter().filter(|it| !figures.contains(&it.figure)).chain(asked).collect()
 }
@@ -179,7 +176,7 @@ impl TryFrom<String> for Expectation {
 }
 
 impl Expectation {
-    /// Whether `value` meets it; a figure that was not measured does not.
+    /// Whether `value` meets the expectation. `None` (not measured) never does.
     pub(crate) fn is_met(&self, value: Option<f64>) -> bool {
         value.is_some_and(|value| match self.comparison {
             Comparison::Less => value < self.bound,
@@ -226,7 +223,7 @@ fn named<T: Copy>(table: &[(&str, T)], name: &str) -> Option<T> {
     table.iter().find(|(known, _)| known.eq_ignore_ascii_case(name)).map(|(_, value)| *value)
 }
 
-/// A fraction such as `1.5ms` is allowed, which the duration parser alone does not read.
+/// Parses a latency bound. Unlike `input::duration`, it accepts fractions such as `1.5ms`.
 fn milliseconds(text: &str) -> Option<f64> {
     let digits = text.find(|c: char| c.is_alphabetic())?;
     let (number, unit) = text.split_at(digits);

@@ -1,7 +1,7 @@
-//! The last second of a run for Prometheus, so that what clients see stands in one dashboard with what the servers say.
+//! Exports the latest second of a run to Prometheus, so that client and server metrics can share a dashboard.
 //!
-//! Invariants: it tells what the line of that second tells, in base units; a figure that a second does not have is absent, not 0;
-//! nobody who asks can hold the run up.
+//! Values match the progress line of that second, in base units. A value that was not measured is omitted instead of
+//! reported as 0. A scraper cannot block the run.
 
 use std::net::{SocketAddr, TcpListener};
 use std::time::Duration;
@@ -19,19 +19,19 @@ use tokio::time::{sleep, timeout};
 use crate::timeline::Second;
 
 const OPEN_METRICS: &str = "application/openmetrics-text; version=1.0.0; charset=utf-8";
-/// How long one who asks may take. They are served one after the other: the descriptors are for the load.
+/// Time limit for one scrape. Scrapes are served one at a time, which leaves the file descriptors to the load.
 const PATIENCE: Duration = Duration::from_secs(1);
 
-/// What `--prometheus` takes: an address, or a port behind a colon for every address of the machine.
+/// Parses the value of `--prometheus`: an address, or `:PORT` for all interfaces.
 pub(crate) fn parse_address(text: &str) -> Result<SocketAddr, String> {
     let whole = if text.starts_with(':') { format!("0.0.0.0{text}") } else { text.to_owned() };
-    whole.parse().map_err(|_| format!("`{text}` is no address like 127.0.0.1:9100 or :9100"))
+    whole.parse().map_err(|_| format!("`{text}` is not an address like 127.0.0.1:9100 or :9100"))
 }
 
-/// Answers every request with the newest of `seconds`, for as long as the runtime lives.
+/// Serves the latest value of `seconds` on every request until the runtime shuts down.
 ///
 /// # Errors
-/// The runtime does not take the listener.
+/// The listener cannot be registered with the runtime.
 pub(crate) fn serve(
     listener: TcpListener,
     seconds: watch::Receiver<Second>,
@@ -49,7 +49,7 @@ pub(crate) fn serve(
                 async { Response::builder().header(CONTENT_TYPE, OPEN_METRICS).body(body) }
             });
             let exchange = http1::Builder::new().keep_alive(false).serve_connection(TokioIo::new(socket), answer);
-            // Whoever breaks off asks again.
+            // A failed scrape is ignored; Prometheus scrapes again at its next interval.
             let _ = timeout(PATIENCE, exchange).await;
         }
     })
@@ -60,22 +60,22 @@ fn text(second: &Second) -> String {
     let seconds = |ms: Option<f64>| ms.map(|ms| ms / 1e3);
     for (name, help, value) in [
         ("members", "Members that are joined", Some(f64::from(second.members))),
-        ("members_planned", "Members that the plan wants", Some(f64::from(second.planned))),
+        ("members_planned", "Members that the plan calls for", Some(f64::from(second.planned))),
         ("published_per_second", "Messages sent", Some(second.published)),
         ("delivered_per_second", "Messages that reached a member", Some(second.delivered)),
         ("deliver_p50_seconds", "Intended send time to arrival, median", seconds(second.p50_ms)),
         ("deliver_p90_seconds", "Intended send time to arrival, 90th percentile", seconds(second.p90_ms)),
         ("deliver_p99_seconds", "Intended send time to arrival, 99th percentile", seconds(second.p99_ms)),
-        ("deliver_max_seconds", "Intended send time to arrival, the longest", seconds(second.max_ms)),
+        ("deliver_max_seconds", "Intended send time to arrival, maximum", seconds(second.max_ms)),
     ] {
         if let Some(value) = value {
             registry.register(name, help, ConstGauge::new(value));
         }
     }
     for (name, help, value) in [
-        ("disconnects", "Connections that broke", second.disconnects),
-        ("duplicated", "Deliveries that came again, in this measurement", second.duplicated),
-        ("reordered", "Deliveries that came out of order, in this measurement", second.reordered),
+        ("disconnects", "Connections that closed unexpectedly", second.disconnects),
+        ("duplicated", "Duplicate deliveries in this measurement", second.duplicated),
+        ("reordered", "Out-of-order deliveries in this measurement", second.reordered),
     ] {
         registry.register(name, help, ConstCounter::new(value));
     }

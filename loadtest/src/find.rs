@@ -1,7 +1,8 @@
-//! `loadtest find`: the highest rate at which everything expected holds, and what stands in the way of more.
+//! `loadtest find`: searches for the highest publish rate that meets all expectations, and names the bottleneck.
 //!
-//! Invariants: members connect once and stay; a rate that failed is tried again before it counts, because one hiccup of a
-//! machine is no limit of a server; what is reported was measured and not interpolated.
+//! Members connect once for the whole search. A failed rate is tried a second time before it counts, so that a
+//! transient stall of the machine is not mistaken for the server's limit. Reported rates are measured, never
+//! interpolated.
 
 use std::fmt;
 use std::time::Duration;
@@ -21,48 +22,48 @@ use crate::step::Step;
 use crate::view::View;
 use crate::wire::Pace;
 
-/// Expected when nobody says what is: it still feels immediate.
+/// The latency expectation that applies if the user gives none.
 const SLO: &str = "deliver.p99<50ms";
-/// The search begins here when the scenario has no rate.
+/// The first rate to try if the scenario has no rate.
 const BEGIN: f64 = 10.0;
-/// Below this many messages a second there is nothing to find.
+/// The search gives up below this many messages per second.
 const LEAST: f64 = 0.1;
-/// Of all cores of the machine, or of one: more than this is all of it.
+/// CPU utilization above which a core, or the whole machine, counts as saturated.
 const FULL: f64 = 0.93;
 
-/// Everything `find` can be told.
+/// Arguments of `find`.
 #[derive(Clone, Debug, clap::Args)]
 pub(crate) struct FindArgs {
     #[command(flatten)]
     pub(crate) run: RunArgs,
-    /// What must hold, as in --expect [deliver.p99<50ms]; nothing lost, repeated or out of order goes without saying.
+    /// A condition to meet, as in --expect [deliver.p99<50ms]; no lost, duplicated or reordered messages is implied.
     #[arg(long, value_name = "EXPR")]
     pub(crate) slo: Vec<Expectation>,
     /// How long to try every rate.
     #[arg(long, value_name = "TIME", default_value = "10s", value_parser = crate::input::duration)]
     pub(crate) each: Duration,
-    /// How near to come, as a factor between a rate that holds and one that does not.
+    /// Precision: stop when the lowest failing rate is within this factor of the highest passing rate.
     #[arg(long, value_name = "FACTOR", default_value_t = 1.1)]
     pub(crate) within: f64,
 }
 
-/// What was found.
+/// The result of a rate search.
 #[derive(Clone, Debug, PartialEq, Serialize, JsonSchema)]
 pub(crate) struct Found {
-    /// Messages a second at which everything held; absent when no rate did.
+    /// The highest passing rate, in messages per second; null if no rate passed.
     pub(crate) rate: Option<f64>,
-    /// What reached members then, per second.
+    /// Deliveries per second at the highest passing rate.
     pub(crate) deliveries_per_second: f64,
-    /// The lowest rate at which it did not; absent when the search was interrupted before.
+    /// The lowest failing rate; null if the search was interrupted before a rate failed.
     pub(crate) failed_at: Option<f64>,
-    /// What failed there.
+    /// The expectations that failed at the lowest failing rate.
     pub(crate) failed: Vec<String>,
-    /// What was used up there.
+    /// The bottleneck at the lowest failing rate.
     pub(crate) limit: String,
 }
 
 impl FindArgs {
-    /// The run that the search is made of.
+    /// Returns the run arguments with the `--slo` expectations added.
     pub(crate) fn into_run(mut self) -> RunArgs {
         self.run.load.expect.append(&mut self.slo);
         let asks_time = |it: &Expectation| matches!(it.figure, Figure::Latency(..));
@@ -73,10 +74,10 @@ impl FindArgs {
     }
 }
 
-/// Searches.
+/// Ramps up the members, then measures at different rates until the limit is bracketed.
 ///
 /// # Errors
-/// As of a run.
+/// See [`RunError`].
 pub(crate) async fn search(
     settings: &Settings,
     each: Duration,
@@ -103,7 +104,7 @@ pub(crate) async fn search(
         if coordinator.is_interrupted() {
             break;
         }
-        // Latency counts from the schedule: what holds although the generator was late, holds.
+        // Latency is measured from the schedule, so a step that passes despite a late generator is a valid pass.
         search.handle(step.passes());
         steps.push(step);
     }
@@ -111,16 +112,16 @@ pub(crate) async fn search(
     Ok((coordinator.finish(steps).await, found))
 }
 
-/// Which rate to try next, as a value.
+/// State of the search: doubles or halves the rate until the limit is bracketed, then bisects.
 #[derive(Debug)]
 struct Search {
     now: f64,
     within: f64,
-    /// The highest rate that held.
+    /// The highest rate that passed.
     good: Option<f64>,
-    /// The lowest rate that did not.
+    /// The lowest rate that failed.
     bad: Option<f64>,
-    /// `now` failed once.
+    /// Whether the current rate has already failed once.
     doubted: bool,
 }
 
@@ -129,13 +130,13 @@ impl Search {
         Search { now: begin, within: within.max(1.01), good: None, bad: None, doubted: false }
     }
 
-    /// The rate to try; nothing when it is found.
+    /// The next rate to try, or `None` when the search is complete.
     fn next(&self) -> Option<f64> {
         let near = matches!((self.good, self.bad), (Some(good), Some(bad)) if bad / good <= self.within);
         (!near && self.now >= LEAST).then_some(self.now)
     }
 
-    /// The rate held, or did not.
+    /// Records the result of the current rate and selects the next rate.
     fn handle(&mut self, held: bool) {
         if !held && !std::mem::replace(&mut self.doubted, true) {
             return;
@@ -171,24 +172,24 @@ fn found(search: &Search, steps: &[Step]) -> Found {
     }
 }
 
-/// What was used up in a step that failed, as far as it can be seen from here.
+/// Describes the likely bottleneck of a failed step.
 fn limit(step: &Step, cores: usize) -> String {
     let generator: f64 = step.generator.cores.iter().sum();
     let server = step.server.map_or(0.0, |server| server.cores);
-    // A refusal is the server's own word, whoever was late.
+    // Refusals point to the server even if the generator was late.
     if let Some((code, times)) = step.refusals.iter().max_by_key(|(_, times)| **times) {
         return format!("the server, which refused {times} messages with `{code}`");
     }
     if let Some(reason) = step.generator.invalid.first() {
-        return format!("the generator and not the server: {reason}; give it more --procs or another machine");
+        return format!("the generator and not the server: {reason}; raise --procs or use another machine");
     }
     if server + generator >= FULL * cores as f64 {
         return format!("this machine's {cores} cores: the server used {server:.2}, the generator {generator:.2}");
     }
     match step.server {
         Some(_) if (FULL..=1.1).contains(&server) => "one core, which is all that the server used".to_owned(),
-        Some(_) => format!("nothing that is watched: the server used {server:.2} of {cores} cores"),
-        None => "unknown: name the server's --admin or --server-pid to see what it uses".to_owned(),
+        Some(_) => format!("no monitored resource: the server used {server:.2} of {cores} cores"),
+        None => "unknown: pass --admin or --server-pid to monitor the server".to_owned(),
     }
 }
 
@@ -199,15 +200,15 @@ impl fmt::Display for Found {
             Some(good) => {
                 write!(
                     f,
-                    "FOUND: {} messages/s hold ({} deliveries/s)",
+                    "FOUND: passes at {} messages/s ({} deliveries/s)",
                     rate(good),
                     count(self.deliveries_per_second)
                 )?;
             }
-            None => write!(f, "FOUND NOTHING: no rate holds")?,
+            None => write!(f, "FOUND NOTHING: no rate passes")?,
         }
         if let Some(bad) = self.failed_at {
-            write!(f, "; {} do not", rate(bad))?;
+            write!(f, "; fails at {}", rate(bad))?;
         }
         if !self.failed.is_empty() {
             write!(f, ": {}", self.failed.join(", "))?;
@@ -220,7 +221,7 @@ impl fmt::Display for Found {
 mod tests {
     use super::*;
 
-    /// What a search finds for a server that holds up to `limit`, and how many rates it tried.
+    /// Searches against a simulated server that passes up to `limit`. Returns the final state and the number of tries.
     fn search(begin: f64, limit: f64, hiccup: Option<usize>) -> (Search, usize) {
         let (mut search, mut tries) = (Search::new(begin, 1.1), 0);
         while let Some(rate) = search.next() {

@@ -1,7 +1,7 @@
-//! How the members of a test differ and move: transports, slow readers, comings and goings, ways to return.
+//! Client behavior in a scenario: transport mix, slow readers, disconnect storms and reconnect policy.
 //!
-//! Invariants: each reads back as it was written; who is what follows from a member's number alone, so that every process
-//! deals the shares out alike and any first few members have nearly the shares of all.
+//! Each type's `Display` output parses back to the same value. A member's transport and read speed depend only on its
+//! index, so all workers agree on them, and any prefix of the members has nearly the configured shares.
 
 use std::fmt;
 use std::str::FromStr;
@@ -12,12 +12,12 @@ use serde::{Deserialize, Serialize};
 
 use crate::client::Transport;
 
-/// The golden ratio's fraction: its multiples cover the unit interval evenly at every length.
+/// Fractional part of the golden ratio. Its multiples form a low-discrepancy sequence in [0, 1).
 const GOLDEN: f64 = 0.618_033_988_749_894_9;
-/// The same property, another sequence: slow readers are found among all transports and rooms.
+/// Step of a second low-discrepancy sequence, so that slow readers are independent of transport and room.
 const SILVER: f64 = 0.414_213_562_373_095_1;
 
-/// A point in [0, 1) for number `index`; consecutive ones are far apart, and any run of them is spread evenly.
+/// Maps `index` to a point in [0, 1). Any run of consecutive indexes is spread evenly.
 pub(crate) fn spread(index: u32) -> f64 {
     (f64::from(index) * GOLDEN).fract()
 }
@@ -30,7 +30,7 @@ impl Mix {
     /// The transport of member `index`.
     pub(crate) fn of(&self, index: u32) -> Transport {
         let total: u32 = self.0.iter().map(|(_, weight)| weight).sum();
-        // Halfway between points, so that a share of one in a hundred does not begin with the very first member.
+        // Shift by a half, so that the first transport does not always get member 0, however small its share.
         let mut point = (spread(index) + 0.5).fract() * f64::from(total);
         for (transport, weight) in &self.0 {
             point -= f64::from(*weight);
@@ -41,7 +41,7 @@ impl Mix {
         self.0.first().map_or(Transport::WebSocket, |(transport, _)| *transport)
     }
 
-    /// The most sockets that one member takes.
+    /// The maximum number of TCP connections that one member uses.
     pub(crate) fn sockets(&self) -> u32 {
         self.0.iter().map(|(transport, _)| transport.sockets()).max().unwrap_or(1)
     }
@@ -64,7 +64,10 @@ impl FromStr for Mix {
         };
         let mix: Option<Vec<_>> = text.split(',').map(parse).collect();
         mix.map(Mix).ok_or_else(|| {
-            format!("`{text}` is no transport: websocket, upgrade, polling, or a mix such as websocket:95,upgrade:4,polling:1")
+            format!(
+                "unknown transport `{text}`; expected websocket, upgrade, polling, or a mix such as \
+                 websocket:95,upgrade:4,polling:1"
+            )
         })
     }
 }
@@ -81,16 +84,16 @@ impl fmt::Display for Mix {
     }
 }
 
-/// Members that read too slowly: `1%@2KiB` lets one in a hundred take 2 KiB a second; `10%@0` lets a tenth stop reading.
+/// Slow readers. With `1%@2KiB`, 1% of the members read 2 KiB per second; with `10%@0`, 10% stop reading.
 #[derive(Clone, Copy, Debug, PartialEq, Serialize, Deserialize)]
 pub(crate) struct Slow {
     share: Share,
-    /// What each of them takes.
+    /// Read rate of each slow reader.
     pub(crate) bytes_per_second: u32,
 }
 
 impl Slow {
-    /// Whether member `index` is one of them.
+    /// Whether member `index` is a slow reader.
     pub(crate) fn includes(&self, index: u32) -> bool {
         (f64::from(index) * SILVER + 0.5).fract() < self.share.0
     }
@@ -104,7 +107,7 @@ impl FromStr for Slow {
             let bytes = bytes.trim().parse::<ByteSize>().ok()?.as_u64();
             Some(Slow { share: share.parse().ok()?, bytes_per_second: u32::try_from(bytes).ok()? })
         });
-        slow.ok_or_else(|| format!("`{text}` does not say who reads how slowly, such as `1%@2KiB` a second"))
+        slow.ok_or_else(|| format!("`{text}` is not SHARE@BYTES per second, such as `1%@2KiB`"))
     }
 }
 
@@ -114,16 +117,16 @@ impl fmt::Display for Slow {
     }
 }
 
-/// Connections that break all at once: `50%@5s` cuts half of them off, 5 seconds into every measurement.
+/// A mass disconnect. `50%@5s` drops half of the connections 5 seconds into every measurement.
 #[derive(Clone, Copy, Debug, PartialEq, Serialize, Deserialize)]
 pub(crate) struct Storm {
     share: Share,
-    /// From the first message of a measurement.
+    /// Delay after the start of a measurement.
     pub(crate) at: Duration,
 }
 
 impl Storm {
-    /// Whether it hits somebody at this point of [0, 1).
+    /// Whether the storm disconnects a member that drew the random `point` in [0, 1).
     pub(crate) fn hits(&self, point: f64) -> bool {
         point < self.share.0
     }
@@ -136,7 +139,7 @@ impl FromStr for Storm {
         let storm = text.split_once('@').and_then(|(share, at)| {
             Some(Storm { share: share.parse().ok()?, at: crate::input::duration(at.trim()).ok()? })
         });
-        storm.ok_or_else(|| format!("`{text}` does not say who is cut off when, such as `50%@5s`"))
+        storm.ok_or_else(|| format!("`{text}` is not SHARE@TIME, such as `50%@5s`"))
     }
 }
 
@@ -146,21 +149,21 @@ impl fmt::Display for Storm {
     }
 }
 
-/// How members come back whose connection broke.
+/// How members reconnect after losing their connection.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, clap::ValueEnum)]
 #[serde(rename_all = "kebab-case")]
 pub(crate) enum Reconnect {
-    /// As the official client does: after a second, give or take half of it, then twice as long, up to 5 seconds.
+    /// Like the official client: wait 1 second with 50% jitter, doubling with each attempt up to 5 seconds.
     #[default]
     Official,
-    /// Without a pause.
+    /// Reconnect immediately.
     AtOnce,
-    /// Not at all.
+    /// Do not reconnect.
     Never,
 }
 
 impl Reconnect {
-    /// The pause before attempt number `attempts` (from 0), with `random` in [0, 1); nothing if there is none.
+    /// The delay before attempt number `attempts` (from 0), given `random` in [0, 1). `None` means do not reconnect.
     pub(crate) fn pause(self, attempts: u32, random: f64) -> Option<Duration> {
         const FIRST_S: f64 = 1.0;
         const LONGEST_S: f64 = 5.0;
@@ -177,7 +180,7 @@ impl Reconnect {
     }
 }
 
-/// A part of the members, written as `12.5%`.
+/// A fraction of the members, written as `12.5%`.
 #[derive(Clone, Copy, Debug, PartialEq, Serialize, Deserialize)]
 struct Share(f64);
 
@@ -192,7 +195,7 @@ impl FromStr for Share {
 
 impl fmt::Display for Share {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        // Six digits are more than anybody writes and fewer than a float's noise.
+        // Round to six decimals to hide floating-point error.
         write!(f, "{}%", (self.0 * 1e8).round() / 1e6)
     }
 }

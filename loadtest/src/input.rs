@@ -1,4 +1,4 @@
-//! Reads durations and text files as people type and save them. What is ambiguous is refused, not guessed.
+//! Parses user-supplied durations and text files. Ambiguous input is rejected.
 
 use std::io;
 use std::path::Path;
@@ -10,7 +10,7 @@ pub(crate) const BOM: &str = "\u{feff}";
 /// Parses a duration such as `30s` or `1h 30min`, in any letter case.
 ///
 /// # Errors
-/// It is no duration, or it has the unit `M`, which the parser takes for months.
+/// The text is not a duration, or uses the unit `M`, which `humantime` would read as months.
 pub(crate) fn duration(text: &str) -> Result<Duration, String> {
     if text.split(|c: char| !c.is_alphabetic()).any(|unit| unit == "M") {
         return Err(format!("`{text}`: the unit M is ambiguous; write m or min for minutes"));
@@ -18,10 +18,10 @@ pub(crate) fn duration(text: &str) -> Result<Duration, String> {
     humantime::parse_duration(&text.trim().to_lowercase()).map_err(|error| format!("`{text}`: {error}"))
 }
 
-/// Reads a UTF-8 file without its byte order mark, with `\n` as line end.
+/// Reads a UTF-8 file, strips its byte order mark and normalizes line endings to `\n`.
 ///
 /// # Errors
-/// It cannot be read, or has another encoding.
+/// The file cannot be read or is not UTF-8.
 pub(crate) fn read_text(path: &Path) -> io::Result<String> {
     let bytes = std::fs::read(path)?;
     let encoded_as = |name| io::Error::new(io::ErrorKind::InvalidData, format!("it is {name}; save it as UTF-8"));

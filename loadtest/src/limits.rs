@@ -1,15 +1,15 @@
-//! What this machine allows a generator: open files in a process, local ports of an address.
+//! Checks a scenario against this machine's limits: open files per process and local ports per address.
 //!
-//! Invariant: whatever does not fit is refused before anything connects, with what would do.
+//! A scenario that does not fit is rejected before anything connects, and the error suggests options that would fit.
 
 use crate::settings::UsageError;
 
-/// Descriptors of a worker that are not connections, generously.
+/// File descriptors that each worker reserves for anything other than client connections.
 const SPARE_DESCRIPTORS: u64 = 64;
 /// Local ports that something else on the machine may be using.
 const SPARE_PORTS: u32 = 500;
 
-/// The number of processes: as asked, or as few as possible.
+/// The number of worker processes: `procs` if given and sufficient, otherwise the fewest that fit.
 pub(crate) fn fit(
     members: u32,
     publishers: u16,
@@ -19,7 +19,7 @@ pub(crate) fn fit(
 ) -> Result<u32, UsageError> {
     let (room, sockets) = (open_files.saturating_sub(SPARE_DESCRIPTORS).max(1), u64::from(sockets));
     let connections = (u64::from(members) + u64::from(publishers)) * sockets;
-    // One more per process than an even share, because neither members nor publishers divide evenly.
+    // Allow two extra clients per process, because neither members nor publishers divide evenly.
     let needed = (1..).find(|procs| connections.div_ceil(u64::from(*procs)) + 2 * sockets <= room);
     let needed = needed.unwrap_or(u32::MAX);
     match procs {
@@ -29,7 +29,8 @@ pub(crate) fn fit(
     }
 }
 
-/// Without source addresses the kernel may use a port once per target; a bound address uses it once in all.
+/// Checks that there are enough local ports. An unbound socket can reuse a port for each target; a socket bound to a
+/// source address cannot.
 pub(crate) fn check_ports(
     members: u32,
     sockets: u32,
@@ -46,7 +47,7 @@ pub(crate) fn check_ports(
     Err(UsageError::Ports { members, ports, needed, last: needed + 1 })
 }
 
-/// The size of the kernel's range of local ports; its default where it cannot be read.
+/// The size of the kernel's ephemeral port range, or the Linux default if it cannot be read.
 pub(crate) fn local_ports() -> u32 {
     let range = std::fs::read_to_string("/proc/sys/net/ipv4/ip_local_port_range").unwrap_or_default();
     let mut bounds = range.split_whitespace().filter_map(|bound| bound.parse::<u32>().ok());

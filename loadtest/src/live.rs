@@ -1,7 +1,7 @@
-//! The live view: plots and figures in the whole terminal, from the record of the run.
+//! The full-screen terminal view, drawn from the run's timeline.
 //!
-//! Invariants: the terminal is as it was when the view is dropped, also after a panic; `q`, Escape and Ctrl-C end the run,
-//! because in this mode the terminal makes no signal of them.
+//! The terminal is restored when the view is dropped, also after a panic. `q`, Escape and Ctrl-C end the run; they are
+//! read as keys because a terminal in raw mode sends no signals.
 
 use std::io::{self, Stdout};
 use std::time::Duration;
@@ -21,10 +21,10 @@ use crate::timeline::{Second, Timeline};
 
 /// Seconds that the plots show.
 const WINDOW: usize = 120;
-/// Notes that are kept to be shown.
+/// Maximum number of notes retained for display.
 const NOTES_MAX: usize = 50;
 
-/// See the module.
+/// The full-screen view. It owns the terminal until it is dropped.
 pub(crate) struct Live {
     terminal: Terminal<CrosstermBackend<Stdout>>,
     heading: String,
@@ -32,26 +32,26 @@ pub(crate) struct Live {
 }
 
 impl Live {
-    /// Takes the terminal.
+    /// Switches the terminal to raw mode and the alternate screen.
     ///
     /// # Errors
-    /// It cannot be had.
+    /// The terminal cannot be initialized.
     pub(crate) fn open(heading: &str) -> io::Result<Live> {
         let terminal = ratatui::try_init()?;
         Ok(Live { terminal, heading: heading.to_owned(), notes: Vec::new() })
     }
 
-    /// Keeps a line to be shown.
+    /// Adds a line to the notes pane.
     pub(crate) fn note(&mut self, text: &str) {
         self.notes.push(text.to_owned());
         let surplus = self.notes.len().saturating_sub(NOTES_MAX);
         self.notes.drain(..surplus);
     }
 
-    /// Draws; whether somebody wants the run to end.
+    /// Draws one frame. Returns `true` if the user pressed a quit key.
     pub(crate) fn frame(&mut self, timeline: &Timeline) -> bool {
         let Live { terminal, heading, notes } = self;
-        // A terminal that cannot be drawn on is no reason to lose a measurement.
+        // A drawing error must not abort the measurement.
         let _ = terminal.draw(|frame| draw(frame, heading, notes, timeline));
         wants_end()
     }
@@ -63,7 +63,7 @@ impl Drop for Live {
     }
 }
 
-/// Reads the keys that were pressed, without waiting.
+/// Reads pending key presses without blocking. Returns `true` for a quit key.
 fn wants_end() -> bool {
     while event::poll(Duration::ZERO).unwrap_or(false) {
         let Ok(Event::Key(key)) = event::read() else { continue };
@@ -75,7 +75,7 @@ fn wants_end() -> bool {
     false
 }
 
-/// Everything, from top to bottom: what runs, figures, two plots, servers, notes.
+/// Draws the screen from top to bottom: heading, current values, two plots, servers, events and notes.
 fn draw(frame: &mut Frame<'_>, heading: &str, notes: &[String], timeline: &Timeline) {
     let servers = u16::try_from(timeline.nodes.len()).unwrap_or(u16::MAX).min(6);
     let servers = if servers == 0 { 0 } else { servers + 3 };
@@ -97,11 +97,11 @@ fn draw(frame: &mut Frame<'_>, heading: &str, notes: &[String], timeline: &Timel
     }
     let [left, right] = Layout::horizontal([Constraint::Fill(1), Constraint::Fill(2)]).areas(bottom);
     let marks = timeline.marks.iter().map(|mark| Line::from(format!("{:>4.0}s  {}", mark.at_s, mark.text)));
-    draw_newest(frame, left, " what happened ", marks.collect());
+    draw_newest(frame, left, " events ", marks.collect());
     draw_newest(frame, right, " measured ", notes.iter().map(|note| Line::from(note.as_str())).collect());
 }
 
-/// The last of the lines, as many as there is room for.
+/// Draws as many of the last `lines` as fit in `area`.
 fn draw_newest(frame: &mut Frame<'_>, area: Rect, title: &str, mut lines: Vec<Line<'_>>) {
     let room = usize::from(area.height.saturating_sub(2));
     lines.drain(..lines.len().saturating_sub(room));
@@ -136,7 +136,7 @@ fn draw_plots(frame: &mut Frame<'_>, area: Rect, seconds: &[Second]) {
     let span = (seconds.first().map_or(0.0, |first| first.at_s), seconds.last().map_or(1.0, |last| last.at_s));
     plot(frame, left, " latency, ms ", span, &[("p99", Color::Yellow, &p99), ("p50", Color::Cyan, &p50)]);
     let delivered = series(|second| Some(second.delivered));
-    plot(frame, right, " delivered a second ", span, &[("", Color::Green, &delivered)]);
+    plot(frame, right, " deliveries per second ", span, &[("", Color::Green, &delivered)]);
 }
 
 /// A curve: its name, its colour and its points.
@@ -160,8 +160,8 @@ fn draw_nodes(frame: &mut Frame<'_>, area: Rect, timeline: &Timeline, now: &Seco
     let text = |value: Option<f64>, form: fn(f64) -> String| value.map_or_else(|| "-".to_owned(), form);
     let rows = timeline.nodes.iter().zip(&now.nodes).map(|(name, node)| {
         let state = match (node.up, node.draining) {
-            (false, _) => Span::from("away").red().bold(),
-            (true, true) => Span::from("drains").yellow(),
+            (false, _) => Span::from("down").red().bold(),
+            (true, true) => Span::from("draining").yellow(),
             (true, false) => Span::from("up").green(),
         };
         Row::new([
@@ -173,7 +173,7 @@ fn draw_nodes(frame: &mut Frame<'_>, area: Rect, timeline: &Timeline, now: &Seco
             Line::from(text(node.queue_bytes, bytes)),
         ])
     });
-    let header = Row::new(["server", "", "CPU", "memory", "connections", "waiting"]).dim();
+    let header = Row::new(["server", "", "CPU", "memory", "connections", "queued"]).dim();
     let table = Table::new(
         rows,
         [
@@ -227,7 +227,7 @@ mod tests {
             "9,980",
             "8.00 ms",
             "50 %",
-            "away",
+            "down",
             "150s  node-1 killed",
             "ok 998 members",
             "p99",

@@ -58,13 +58,13 @@ use report::{Document, Verdict, Written};
 use settings::Settings;
 use view::View;
 
-/// Something that is no finding about a server: a worker died, a file could not be written.
+/// The tool itself failed, for example because a worker died or a file could not be written.
 const EXIT_FAILED: u8 = 1;
-/// The command line cannot be followed.
+/// The command line or scenario is invalid.
 const EXIT_USAGE: u8 = 2;
-/// Nobody could connect.
+/// No client could connect.
 const EXIT_NO_CONNECTION: u8 = 3;
-/// A trial showed that a promise does not hold; the same as an expectation of `run` that failed.
+/// A trial or comparison failed. `run` uses the same code for a failed expectation.
 const EXIT_BROKEN: u8 = 99;
 
 fn main() -> ExitCode {
@@ -98,13 +98,13 @@ fn worker(args: &remote::WorkerArgs) -> anyhow::Result<()> {
         None => worker::run(),
         Some((address, key)) => {
             // The workers inherit the limit.
-            rlimit::increase_nofile_limit(u64::MAX).context("limit of open files")?;
+            rlimit::increase_nofile_limit(u64::MAX).context("cannot raise the open-file limit")?;
             remote::serve(address, &key)
         }
     }
 }
 
-/// The exit code of a promise that held, or did not.
+/// The exit code for a trial or comparison.
 fn verdict(held: bool) -> u8 {
     if held { 0 } else { EXIT_BROKEN }
 }
@@ -122,17 +122,17 @@ fn scenario(name: Option<&str>) -> anyhow::Result<u8> {
         }
     }
     if out.is_empty() {
-        eprintln!("error: there are the presets {}", scenario::names());
+        eprintln!("error: unknown preset; the presets are {}", scenario::names());
         return Ok(EXIT_USAGE);
     }
     report::write_all(&mut std::io::stdout(), &out)?;
     Ok(0)
 }
 
-/// The settings, or nothing after saying what is wrong.
+/// Validates the arguments. If they are invalid, prints the error and returns `None`.
 fn check(args: RunArgs) -> anyhow::Result<Option<Settings>> {
     // Workers inherit the limit.
-    let open_files = rlimit::increase_nofile_limit(u64::MAX).context("limit of open files")?;
+    let open_files = rlimit::increase_nofile_limit(u64::MAX).context("cannot raise the open-file limit")?;
     match args.check(open_files) {
         Ok(settings) => Ok(Some(settings)),
         Err(error) => {
@@ -148,14 +148,14 @@ fn plan(args: RunArgs) -> anyhow::Result<u8> {
     Ok(0)
 }
 
-/// Runs the scenario, or searches with it: how long to try each rate, and how near to come.
+/// Runs the scenario, or a rate search if `search` gives the duration per rate and the precision.
 fn run(args: RunArgs, search: Option<(Duration, f64)>) -> anyhow::Result<u8> {
     let (outputs, plain, prometheus) = (args.outputs.clone(), args.plain, args.prometheus);
     let Some(mut settings) = check(args)? else { return Ok(EXIT_USAGE) };
     let listener = match prometheus.map(TcpListener::bind).transpose() {
         Ok(listener) => listener,
         Err(error) => {
-            eprintln!("error: cannot listen where --prometheus says: {error}");
+            eprintln!("error: cannot listen on the --prometheus address: {error}");
             return Ok(EXIT_USAGE);
         }
     };
@@ -186,7 +186,7 @@ enum Failure {
     Runtime(std::io::Error),
 }
 
-/// Runs until done or until SIGINT or SIGTERM ask for the report of what there is.
+/// Runs to completion, or until SIGINT or SIGTERM, which ends the run with partial results.
 async fn measure(
     settings: &Settings,
     plain: bool,
@@ -219,7 +219,7 @@ async fn measure(
     outcome.map_err(Failure::Run)
 }
 
-/// Text to stdout and everything else to its files; or JSON to stdout, and then text to stderr.
+/// Prints the text report and writes the report files. With `--json -`, the text goes to stderr.
 fn publish(
     settings: &Settings,
     run: &Run,
@@ -228,14 +228,14 @@ fn publish(
     outputs: &Outputs,
 ) -> anyhow::Result<()> {
     let text = report::report(settings, run, found, verdict);
-    // The text first: a full disk must not cost both.
+    // Print the text first, so that a full disk does not lose the results.
     if outputs.json.as_deref() == Some(Path::new("-")) {
         report::write_all(&mut std::io::stderr(), &text)?;
     } else {
         report::write_all(&mut std::io::stdout(), &text)?;
     }
     let text = serde_json::to_string_pretty(&Document::new(settings, run, found, verdict))? + "\n";
-    // Read back, so that files made later from the JSON are the same.
+    // Parse the JSON again, so that `loadtest report` later produces identical files.
     let written = Written::parse(text).map_err(anyhow::Error::msg)?;
     Ok(report::write(&written, outputs)?)
 }

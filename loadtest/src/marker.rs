@@ -1,27 +1,27 @@
-//! The stamp every payload starts with: who sent it, which one it is, and when it was *meant* to be sent.
+//! The header of every payload: its publisher, sequence number and intended send time.
 //!
-//! Fixed width lower-case hexadecimal, so that a receiver finds and reads it inside any packet without parsing JSON, and
-//! no JSON encoder on the way has a reason to escape it.
+//! The header is fixed-width lower-case hexadecimal. A receiver can find it in any packet without parsing JSON, and no
+//! JSON encoder escapes it.
 
 use memchr::memmem;
 
-/// What opens a marker. Two characters that JSON never escapes.
+/// The prefix of a marker: two characters that JSON never escapes.
 const TAG: [u8; 2] = *b"~#";
-/// Tag, run (8), publisher (4), sequence number (8), intended time (16).
+/// Marker length in bytes: tag, run (8), publisher (4), sequence number (8), intended time (16).
 pub(crate) const LEN: usize = 2 + 8 + 4 + 8 + 16;
-/// What fills a payload up to its size.
+/// The byte that pads a payload to its configured size.
 const PADDING: u8 = b'.';
 
 /// The identity of one published message.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Marker {
-    /// The measured phase; a message of an earlier one is not counted in this one.
+    /// Identifies the phase, so that late messages of an earlier phase are not counted.
     pub(crate) run: u32,
-    /// Number of the publisher in the whole test, not in its worker.
+    /// The publisher's index across all workers.
     pub(crate) publisher: u16,
-    /// Counts from 0 in every phase.
+    /// The publisher's sequence number, from 0 in every phase.
     pub(crate) seq: u32,
-    /// When the schedule said it should leave ([`crate::clock::now_ns`]).
+    /// The scheduled send time ([`crate::clock::now_ns`]).
     pub(crate) intended_ns: u64,
 }
 
@@ -49,7 +49,7 @@ impl Marker {
     }
 }
 
-/// Finds markers, remembering where the last one was: in one test they nearly always sit at the same place.
+/// Finds markers in packets. It tries the previous position first, which nearly always matches.
 #[derive(Debug, Default)]
 pub(crate) struct Finder {
     last: usize,

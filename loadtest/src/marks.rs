@@ -1,13 +1,13 @@
-//! Markers that people and scripts set from outside: lines that are appended to a file while a run is under way.
+//! Tails the `--marks` file. Users and scripts append lines to it during a run to annotate the timeline.
 
 use std::fs::File;
 use std::io::{Read as _, Seek as _, SeekFrom};
 use std::path::PathBuf;
 
-/// More than this is not read at a time; the rest comes next.
+/// Maximum number of bytes per read; the next read continues from there.
 const BYTES_MAX: u64 = 64 * 1024;
 
-/// The end of a file, read on as it grows. What was there before is not news.
+/// A file that is read as it grows. Content from before the run is skipped.
 #[derive(Debug)]
 pub(crate) struct Marks {
     path: PathBuf,
@@ -21,7 +21,7 @@ impl Marks {
         Marks { path, position }
     }
 
-    /// The whole lines that are new.
+    /// Returns the complete lines appended since the last call.
     pub(crate) fn read(&mut self) -> Vec<String> {
         let mut text = Vec::new();
         let read = File::open(&self.path).and_then(|mut file| {

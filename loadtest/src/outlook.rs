@@ -1,4 +1,4 @@
-//! `loadtest plan`: what a run would do, second by second, and what it would take, before anything connects.
+//! `loadtest plan`: describes the schedule and requirements of a run without connecting.
 
 use std::fmt::Write as _;
 use std::time::Duration;
@@ -8,7 +8,7 @@ use crate::report::{count, heading};
 use crate::settings::Settings;
 use crate::wire::Pace;
 
-/// The text for people.
+/// Formats the schedule, process count and expectations of a run.
 pub(crate) fn outlook(settings: &Settings) -> String {
     let mut out = heading(settings) + "\n\n";
     let (mut at, mut members) = (Duration::ZERO, 0);
@@ -27,9 +27,9 @@ pub(crate) fn outlook(settings: &Settings) -> String {
     let total = humantime::format_duration(Duration::from_secs(at.as_secs()));
     let expected: Vec<String> = settings.expectations.iter().map(ToString::to_string).collect();
     let _ = writeln!(out, "\nabout {total}, {} generator process(es)", settings.procs);
-    let _ = writeln!(out, "every measurement must show: {}", expected.join("  "));
+    let _ = writeln!(out, "every measurement must meet: {}", expected.join("  "));
     if settings.stops_at_failure {
-        let _ = writeln!(out, "the first measurement that does not is the last one");
+        let _ = writeln!(out, "the run stops at the first measurement that fails");
     }
     out
 }
@@ -37,10 +37,10 @@ pub(crate) fn outlook(settings: &Settings) -> String {
 fn sentence(settings: &Settings, segment: Segment, members: u32) -> String {
     match segment {
         Segment::Ramp { to, over } => {
-            let verb = if to >= members { "come" } else { "go" };
+            let verb = if to >= members { "join" } else { "leave" };
             let change = f64::from(to.abs_diff(members));
             let pace = change / over.as_secs_f64().max(1e-3);
-            format!("{} members {verb}, {} a second: {} are there", count(change), count(pace), count(f64::from(to)))
+            format!("{} members {verb}, {} a second: {} in total", count(change), count(pace), count(f64::from(to)))
         }
         Segment::Hold { duration } => {
             let time = humantime::format_duration(duration);
@@ -54,13 +54,13 @@ fn sentence(settings: &Settings, segment: Segment, members: u32) -> String {
                     )
                 }
                 Pace::Open { .. } => "nothing is published".to_owned(),
-                Pace::Closed { outstanding } => format!("every publisher keeps {outstanding} messages on the way"),
+                Pace::Closed { outstanding } => format!("every publisher keeps {outstanding} messages in flight"),
             };
             let churn = settings
                 .churn_s
                 .map(|stay| format!("; {} members a second are replaced", count(f64::from(members) / stay)));
             let storm =
-                settings.storm.filter(|storm| storm.at < duration).map(|storm| format!("; connections break: {storm}"));
+                settings.storm.filter(|storm| storm.at < duration).map(|storm| format!("; disconnect storm: {storm}"));
             format!("for {time} {load}{}{}", churn.unwrap_or_default(), storm.unwrap_or_default())
         }
     }
@@ -90,9 +90,10 @@ mod tests {
         let Command::Plan(args) = Cli::try_parse_from(line).unwrap().command else { panic!("a plan") };
         let text = outlook(&args.check(20_000).unwrap());
         for told in [
-            "0:00  1,000 members come, 50 a second: 1,000 are there",
-            "0:20  for 1m 100 messages a second reach 100 members each: 10,000 deliveries a second; connections break: 50%@5s",
-            "1:20  500 members go, 50 a second: 500 are there",
+            "0:00  1,000 members join, 50 a second: 1,000 in total",
+            "0:20  for 1m 100 messages a second reach 100 members each: 10,000 deliveries a second; disconnect \
+             storm: 50%@5s",
+            "1:20  500 members leave, 50 a second: 500 in total",
             "1:30  for 2s 100 messages a second reach 50 members each: 5,000 deliveries a second\n",
             "away==0",
         ] {

@@ -1,7 +1,7 @@
-//! The plan of a run: how many members when, and when to measure.
+//! The schedule of a run: how the number of members changes, and when to measure.
 //!
-//! `0..3000@20s, hold 60s, 3000..1000@5s, hold 30s`: ramps change the number of members at a steady pace, holds publish
-//! and measure. Every ramp begins where the one before it ended; the first one begins at 0.
+//! In `0..3000@20s, hold 60s, 3000..1000@5s, hold 30s`, ramps change the number of members at a steady rate, and holds
+//! publish and measure. Every ramp begins where the previous one ended; the first begins at 0.
 
 use std::fmt;
 use std::str::FromStr;
@@ -10,28 +10,28 @@ use std::time::Duration;
 /// A sequence of ramps and holds; never empty.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Plan {
-    /// In the order they happen.
+    /// The segments in chronological order.
     pub(crate) segments: Vec<Segment>,
 }
 
-/// One piece of a plan.
+/// One ramp or hold of a plan.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Segment {
-    /// Members come or go until there are `to`, evenly spread over `over`.
+    /// Members join or leave at a steady rate until there are `to`.
     Ramp {
-        /// Members at the end, in the whole test.
+        /// The final number of members, across all workers.
         to: u32,
-        /// How long it should take.
+        /// The intended duration of the ramp.
         over: Duration,
     },
-    /// The number of members stays; publishers publish; everything is measured.
+    /// A measurement: publishers publish while the number of members stays constant.
     Hold {
         /// How long publishers publish.
         duration: Duration,
     },
 }
 
-/// Why a plan cannot be followed. Nothing was started.
+/// An invalid plan.
 #[derive(Debug, thiserror::Error, PartialEq, Eq)]
 pub(crate) enum PlanError {
     /// Neither `A..B@TIME` nor `hold TIME`.
@@ -40,26 +40,26 @@ pub(crate) enum PlanError {
     /// A duration that cannot be read.
     #[error("{0}")]
     Duration(String),
-    /// A ramp that does not start where the members are.
+    /// A ramp that does not start at the current number of members.
     #[error("the ramp `{text}` starts at {from}, but there are {members} members then")]
     Jump {
         /// The ramp as it was written.
         text: String,
-        /// Where it says it starts.
+        /// The number of members at which the ramp starts.
         from: u32,
-        /// Where the members are.
+        /// The number of members after the previous segment.
         members: u32,
     },
-    /// A hold with nobody there.
+    /// A hold with zero members.
     #[error("`{0}` measures without members; put a ramp such as `0..100@1s` before it")]
     Nobody(String),
-    /// Only ramps.
+    /// The plan consists only of ramps.
     #[error("the plan has no `hold`, so nothing would be measured")]
     NoHold,
 }
 
 impl Plan {
-    /// One measurement of `duration` at each number of `members`, ascending, with arrivals at `per_second` between them.
+    /// A plan that holds for `duration` at each count in `members`, ramping between them at `per_second`.
     pub(crate) fn stairs(members: &[u32], per_second: u32, duration: Duration) -> Plan {
         let mut segments = Vec::new();
         let mut before = 0;

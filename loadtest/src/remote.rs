@@ -1,10 +1,8 @@
-//! Workers on other machines: `loadtest worker --listen` there, `--workers` here.
+//! Remote workers: the listener behind `loadtest worker --listen`, and the coordinator's side of `--workers`.
 //!
-//! Whoever connects is asked to prove that it holds the same key; then a worker process is started whose stdin and stdout are the
-//! connection itself, so that a worker does not know where it is.
-//!
-//! Invariants: nothing is started for who does not know the key, and the key itself never travels; the clocks of two
-//! machines are compared before the first order, and how well they are known is said.
+//! The listener authenticates a coordinator with an HMAC challenge, so the shared key is never transmitted. Only then
+//! does it spawn a worker process, with the connection as its stdin and stdout; the worker behaves as if it were local.
+//! Before the first command, the coordinator measures the clock offset and reports its uncertainty.
 
 use std::io::{BufRead as _, BufReader, Read as _, Write as _};
 use std::net::{SocketAddr, TcpListener, TcpStream};
@@ -20,24 +18,24 @@ use sha2::Sha256;
 use crate::clock;
 use crate::wire::{Notice, Order};
 
-/// Fewer bytes are no key.
+/// Minimum length of the shared key.
 const KEY_BYTES_MIN: usize = 16;
-/// Bytes of the number that a proof is made of.
+/// Length of the random HMAC challenge.
 const CHALLENGE_BYTES: usize = 32;
-/// What a worker says once the proof is good.
+/// The listener's reply to successful authentication.
 const WELCOME: &[u8] = b"welcome\n";
-/// How long the other side may take to prove or to say anything.
+/// Timeout for connecting and for each handshake message.
 const PATIENCE: Duration = Duration::from_secs(5);
-/// Questions for the time; the quickest answer counts.
+/// Number of clock probes; the one with the shortest round trip is used.
 const CLOCK_QUESTIONS: usize = 20;
 
-/// How to wait for coordinators.
+/// Arguments of `worker`.
 #[derive(Clone, Debug, clap::Args)]
 pub(crate) struct WorkerArgs {
-    /// Serve coordinators on other machines from this address; without it, one over stdin and stdout.
+    /// Accept remote coordinators on this address. Without it, serve one coordinator over stdin and stdout.
     #[arg(long, value_name = "ADDR", requires = "key_file")]
     listen: Option<SocketAddr>,
-    /// A file with the key that both sides must have, at least 16 bytes.
+    /// File containing the key shared with the coordinator, at least 16 bytes.
     #[arg(long, value_name = "FILE")]
     key_file: Option<PathBuf>,
 }
@@ -46,17 +44,17 @@ pub(crate) struct WorkerArgs {
 #[derive(Debug)]
 pub(crate) struct Remote {
     pub(crate) stream: TcpStream,
-    /// What to add to its clock to have ours.
+    /// The offset to add to the worker's clock to get the coordinator's.
     pub(crate) clock_offset_ns: i64,
-    /// By how much that may be wrong.
+    /// The uncertainty of the offset: half of the probe's round trip.
     pub(crate) clock_error_ns: u64,
 }
 
 impl WorkerArgs {
-    /// Where and with which key to wait; nothing means stdin and stdout.
+    /// The listen address and key, or `None` to serve over stdin and stdout.
     ///
     /// # Errors
-    /// The key cannot be read or is none.
+    /// The key file cannot be read or the key is too short.
     pub(crate) fn listener(&self) -> anyhow::Result<Option<(SocketAddr, Vec<u8>)>> {
         match (&self.listen, &self.key_file) {
             (Some(address), Some(file)) => Ok(Some((*address, read_key(file)?))),
@@ -65,21 +63,21 @@ impl WorkerArgs {
     }
 }
 
-/// Reads the key of a file, without the white space around it.
+/// Reads a key from a file, trimming surrounding white space.
 ///
 /// # Errors
-/// The file cannot be read or holds too little.
+/// The file cannot be read or the key is too short.
 pub(crate) fn read_key(file: &Path) -> anyhow::Result<Vec<u8>> {
     let bytes = std::fs::read(file).with_context(|| format!("cannot read the key in {}", file.display()))?;
     let key = bytes.strip_prefix(crate::input::BOM.as_bytes()).unwrap_or(&bytes).trim_ascii().to_vec();
-    anyhow::ensure!(key.len() >= KEY_BYTES_MIN, "{} holds no key of at least {KEY_BYTES_MIN} bytes", file.display());
+    anyhow::ensure!(key.len() >= KEY_BYTES_MIN, "the key in {} is shorter than {KEY_BYTES_MIN} bytes", file.display());
     Ok(key)
 }
 
-/// Serves coordinators until killed: a process for each.
+/// Accepts coordinators until killed, and spawns a worker process for each.
 ///
 /// # Errors
-/// The address cannot be had.
+/// The address cannot be bound.
 pub(crate) fn serve(address: SocketAddr, key: &[u8]) -> anyhow::Result<()> {
     let listener = TcpListener::bind(address).with_context(|| format!("cannot listen on {address}"))?;
     say(&format!("waiting for coordinators on {}", listener.local_addr()?));
@@ -92,7 +90,7 @@ pub(crate) fn serve(address: SocketAddr, key: &[u8]) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Tells whoever still listens.
+/// Prints a line to stdout. Unlike `println!`, it does not panic if stdout is closed.
 fn say(text: &str) {
     let _ = writeln!(std::io::stdout(), "{text}");
 }
@@ -102,10 +100,10 @@ fn start(mut stream: TcpStream, key: &[u8]) -> anyhow::Result<()> {
     stream.set_read_timeout(Some(PATIENCE))?;
     stream.set_nodelay(true)?;
     let mut challenge = [0; CHALLENGE_BYTES];
-    getrandom::fill(&mut challenge).map_err(|error| anyhow::anyhow!("no randomness: {error}"))?;
+    getrandom::fill(&mut challenge).map_err(|error| anyhow::anyhow!("cannot generate a random challenge: {error}"))?;
     stream.write_all(&challenge)?;
     let mut proof = [0; 32];
-    stream.read_exact(&mut proof).with_context(|| format!("{peer} proved nothing"))?;
+    stream.read_exact(&mut proof).with_context(|| format!("{peer} did not respond to the challenge"))?;
     let known = mac(key, &challenge)?.verify_slice(&proof);
     known.map_err(|_| anyhow::anyhow!("{peer} has another key"))?;
     stream.write_all(WELCOME)?;
@@ -114,16 +112,16 @@ fn start(mut stream: TcpStream, key: &[u8]) -> anyhow::Result<()> {
     let program = std::env::current_exe()?;
     let mut child =
         Command::new(program).arg("worker").stdin(Stdio::from(stdin)).stdout(Stdio::from(stdout)).spawn()?;
-    say(&format!("{peer} has a worker"));
-    // Waited for elsewhere, so that the next coordinator need not.
+    say(&format!("started a worker for {peer}"));
+    // Reap the child on another thread, so that the next coordinator is not blocked.
     std::thread::spawn(move || child.wait());
     Ok(())
 }
 
-/// Connects to a worker, proves the key and compares clocks.
+/// Connects to a remote worker, authenticates and measures the clock offset.
 ///
 /// # Errors
-/// Nobody is there, or the keys differ.
+/// The worker is unreachable or has a different key.
 pub(crate) fn connect(address: SocketAddr, key: &[u8]) -> anyhow::Result<Remote> {
     let mut stream =
         TcpStream::connect_timeout(&address, PATIENCE).with_context(|| format!("no worker at {address}"))?;
@@ -135,7 +133,7 @@ pub(crate) fn connect(address: SocketAddr, key: &[u8]) -> anyhow::Result<Remote>
     let mut answers = BufReader::new(stream.try_clone()?);
     let mut welcome = Vec::new();
     answers.read_until(b'\n', &mut welcome)?;
-    // Nothing is asked before: what a refusing worker has not read would cut its end short.
+    // Send nothing before this reply: a listener that closes with unread data would reset the connection.
     anyhow::ensure!(welcome == WELCOME, "the worker at {address} refused: it has another key");
     let mut best = (0, u64::MAX);
     for _ in 0..CLOCK_QUESTIONS {
@@ -144,7 +142,9 @@ pub(crate) fn connect(address: SocketAddr, key: &[u8]) -> anyhow::Result<Remote>
         let mut line = String::new();
         answers.read_line(&mut line)?;
         let now_ns = clock::now_ns();
-        let Notice::Clock { at_ns } = serde_json::from_str(&line)? else { anyhow::bail!("{address} is no worker") };
+        let Notice::Clock { at_ns } = serde_json::from_str(&line)? else {
+            anyhow::bail!("{address} is not a loadtest worker")
+        };
         let error_ns = (now_ns - asked_ns) / 2;
         if error_ns < best.1 {
             best = ((asked_ns + error_ns).cast_signed() - at_ns.cast_signed(), error_ns);
@@ -155,7 +155,7 @@ pub(crate) fn connect(address: SocketAddr, key: &[u8]) -> anyhow::Result<Remote>
 }
 
 fn mac(key: &[u8], challenge: &[u8]) -> anyhow::Result<Hmac<Sha256>> {
-    let mut mac = Hmac::<Sha256>::new_from_slice(key).map_err(|_| anyhow::anyhow!("no key"))?;
+    let mut mac = Hmac::<Sha256>::new_from_slice(key).map_err(|_| anyhow::anyhow!("invalid HMAC key"))?;
     mac.update(challenge);
     Ok(mac)
 }

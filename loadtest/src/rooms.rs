@@ -1,6 +1,6 @@
-//! Which room a member is in: all alike, or a few large ones and many small ones (Zipf).
+//! Assigns members to rooms, either evenly or with Zipf-distributed room sizes.
 //!
-//! Invariant: a member's room follows from its number alone, and the first members are spread like all of them.
+//! A member's room depends only on its index, and any prefix of the members has nearly the same distribution as all.
 
 use crate::habits::spread;
 
@@ -8,12 +8,12 @@ use crate::habits::spread;
 #[derive(Clone, Debug)]
 pub(crate) struct Rooms {
     count: u32,
-    /// Up to which point of [0, 1) each room reaches; empty when all are alike.
+    /// Cumulative share of the members up to each room; empty if all rooms have the same size.
     ends: Vec<f64>,
 }
 
 impl Rooms {
-    /// `count` rooms; the n-th largest has 1/n^`exponent` of the members of the largest, so that 0 makes all alike.
+    /// Creates `count` rooms. The n-th largest has 1/n^`exponent` of the members of the largest; 0 gives equal sizes.
     pub(crate) fn new(count: u32, exponent: f64) -> Rooms {
         let count = count.max(1);
         if exponent <= 0.0 {
@@ -28,7 +28,7 @@ impl Rooms {
         Rooms { count, ends: ends.collect() }
     }
 
-    /// The room of the `turn`-th member of a server.
+    /// The room of a server's `index`-th member.
     pub(crate) fn of(&self, turn: u32) -> u32 {
         if self.ends.is_empty() {
             return turn % self.count;

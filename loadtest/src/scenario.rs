@@ -1,7 +1,7 @@
-//! What to do to a server, as people write it: the same words in a scenario file, in the presets and on the command line.
+//! Scenarios: the load to generate. Scenario files, presets and the command line share the same keys.
 //!
-//! Invariants: a preset is a file like any other, kept in the program; what the command line says wins over the file, word
-//! by word; a word that is not known is an error with its place.
+//! A preset is an ordinary scenario file embedded in the binary. The command line overrides the file key by key. An
+//! unknown key is an error that names its line.
 
 mod words;
 
@@ -34,14 +34,14 @@ pub(crate) const PRESETS: [(&str, &str); 12] = [
     ("mixed", include_str!("../scenarios/mixed.toml")),
 ];
 
-/// A load. What is not said has the default that the command line's help names.
+/// The parameters of a scenario. An unset field has the default that `--help` shows in brackets.
 #[derive(Clone, Debug, Default, PartialEq, clap::Args, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub(crate) struct Load {
     /// What the scenario is for, in a sentence.
     #[arg(skip)]
     pub(crate) about: Option<String>,
-    /// Members in all [1000]; several numbers are measured one after the other until one fails: "1000,2000,4000".
+    /// Total number of members [1000]. A list such as "1000,2000,4000" is measured step by step until one fails.
     #[arg(long, value_name = "N")]
     #[serde(deserialize_with = "written")]
     pub(crate) members: Option<Steps>,
@@ -53,105 +53,107 @@ pub(crate) struct Load {
     #[arg(long, conflicts_with_all = ["members", "duration"])]
     #[serde(deserialize_with = "written")]
     pub(crate) plan: Option<Plan>,
-    /// New connections per second, where the plan does not say [1000].
+    /// New connections per second, unless --plan is given [1000].
     #[arg(long, value_name = "N")]
     pub(crate) arrivals: Option<u32>,
-    /// Connections that publish; they are no members [one per room].
+    /// Number of publishing connections, which do not join rooms [one per room].
     #[arg(long, value_name = "P")]
     pub(crate) publishers: Option<u16>,
     /// Messages per second over all publishers [10]; 0 only holds connections.
     #[arg(long, value_name = "R")]
     pub(crate) rate: Option<f64>,
-    /// Closed loop instead of a rate: this many messages per publisher on the way to the slowest member.
+    /// Use a closed loop instead of a rate: each publisher keeps this many messages in flight to the slowest member.
     #[arg(long, value_name = "K", conflicts_with = "rate")]
     pub(crate) outstanding: Option<u32>,
-    /// Bytes of every payload [128]; at least the 38 that identify it.
+    /// Payload size in bytes [128]; at least 38, the size of the message header.
     #[arg(long, value_name = "B")]
     pub(crate) payload: Option<usize>,
-    /// Payloads are bytes and no text: an attachment of each message.
+    /// Send payloads as binary attachments instead of text.
     #[arg(long, num_args = 0..=1, require_equals = true, default_missing_value = "true", value_name = "BOOL")]
     pub(crate) binary: Option<bool>,
-    /// Clients have the msgpack parser, and not that for JSON.
+    /// Use the msgpack parser instead of the JSON parser.
     #[arg(long, num_args = 0..=1, require_equals = true, default_missing_value = "true", value_name = "BOOL")]
     pub(crate) msgpack: Option<bool>,
     /// Name of the room [loadtest]; a number follows when there are several.
     #[arg(long)]
     pub(crate) room: Option<String>,
-    /// Number of rooms [1]; publishers are dealt out evenly.
+    /// Number of rooms [1]; publishers are spread evenly over them.
     #[arg(long, value_name = "N")]
     pub(crate) rooms: Option<u32>,
-    /// How unlike the rooms are [0: all alike]; with 1 the n-th largest has 1/n of the members of the largest (Zipf).
+    /// Zipf exponent of the room sizes [0: equal sizes]; with 1, the n-th largest room is 1/n the size of the largest.
     #[arg(long, value_name = "S")]
     pub(crate) zipf: Option<f64>,
     /// Namespace [/].
     #[arg(long, value_name = "NSP")]
     pub(crate) namespace: Option<String>,
-    /// What every client says of itself when it connects: a JSON object such as {"recovery":true}.
+    /// The auth payload that every client sends when it connects: a JSON object such as {"recovery":true}.
     #[arg(long, value_name = "JSON")]
     #[serde(deserialize_with = "written")]
     pub(crate) auth: Option<Auth>,
-    /// `room` for Starling, `volatile` for its messages without order and history, `unacked` for publishes that ask for no answer,
-    /// `emit:JOIN,PUBLISH` for application events of any Socket.IO server, `nats` for subjects of a nats server [room].
+    /// How to join and publish [room]: `room` for Starling, `volatile` for Starling's volatile messages, `unacked` for
+    /// Starling publishes without acks, `emit:JOIN,PUBLISH` for application events of any Socket.IO server, `nats` for
+    /// a NATS server.
     #[arg(long)]
     #[serde(deserialize_with = "written")]
     pub(crate) dialect: Option<Dialect>,
-    /// How packets travel [websocket]: websocket, upgrade (from polling), polling, or "websocket:95,upgrade:4,polling:1".
+    /// Client transport [websocket]: websocket, upgrade (from polling), polling, or a mix such as
+    /// "websocket:95,upgrade:4,polling:1".
     #[arg(long, value_name = "MIX")]
     #[serde(deserialize_with = "written")]
     pub(crate) transport: Option<Mix>,
-    /// History items every member asks for when it joins [0].
+    /// Number of history items that every member requests when it joins [0].
     #[arg(long, value_name = "N")]
     pub(crate) history: Option<u32>,
-    /// Members are listed, and told who comes and goes.
+    /// Join with presence: members are listed and notified of joins and leaves.
     #[arg(long, num_args = 0..=1, require_equals = true, default_missing_value = "true", value_name = "BOOL")]
     pub(crate) presence: Option<bool>,
-    /// Members that read too slowly, and how many bytes a second: "5%@1KiB". They are counted apart.
+    /// Share of members that read slowly, and their bytes per second: "5%@1KiB". They are counted separately.
     #[arg(long, value_name = "SHARE@BYTES")]
     #[serde(deserialize_with = "written")]
     pub(crate) slow: Option<Slow>,
-    /// How long a member stays on average; for each that goes another one comes at once.
+    /// Average time that a member stays; each member that leaves is replaced immediately.
     #[arg(long, value_name = "TIME", value_parser = crate::input::duration)]
     #[serde(deserialize_with = "duration")]
     pub(crate) churn: Option<Duration>,
-    /// Connections that break at once, and when in a measurement: "50%@5s".
+    /// Share of connections to drop at once, and the time into each measurement: "50%@5s".
     #[arg(long, value_name = "SHARE@TIME")]
     #[serde(deserialize_with = "written")]
     pub(crate) storm: Option<Storm>,
-    /// How clients come back whose connection broke [official].
+    /// How clients reconnect after losing their connection [official].
     #[arg(long, value_enum, ignore_case = true)]
     #[serde(deserialize_with = "choice")]
     pub(crate) reconnect: Option<Reconnect>,
-    /// A figure that must hold, such as "deliver.p99<50ms" or "lost==0"; repeatable.
+    /// A condition that every measurement must meet, such as "deliver.p99<50ms" or "lost==0"; repeatable.
     #[arg(long, value_name = "EXPR")]
     pub(crate) expect: Vec<Expectation>,
 }
 
-/// Why there is no such scenario.
+/// A scenario that cannot be loaded.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum ScenarioError {
     /// Neither a preset nor a file.
     #[error("`{name}` is neither a preset ({presets}) nor a file that can be read: {error}", presets = names())]
     Missing {
-        /// As it was written.
+        /// The name given on the command line.
         name: String,
-        /// What the system said.
+        /// The error from reading it as a file.
         error: std::io::Error,
     },
-    /// A file that says something else.
+    /// The file is not a valid scenario.
     #[error("{name}: {error}")]
     Unreadable {
         /// The file.
         name: String,
-        /// Where and why.
+        /// The parse error, with its position.
         error: toml::de::Error,
     },
 }
 
 impl Load {
-    /// The scenario of this name, or in this file.
+    /// Loads the preset with this name, or else the file at this path.
     ///
     /// # Errors
-    /// There is none, or it cannot be understood.
+    /// Neither exists, or the file is invalid.
     pub(crate) fn of(name: &str) -> Result<Load, ScenarioError> {
         let text = match PRESETS.iter().find(|(preset, _)| *preset == name) {
             Some((_, text)) => (*text).to_owned(),
@@ -161,9 +163,9 @@ impl Load {
         toml::from_str(&text).map_err(|error| ScenarioError::Unreadable { name: name.to_owned(), error })
     }
 
-    /// What this says, and what `base` says where this is silent.
+    /// Merges two scenarios. Fields set in `self` override those of `base`.
     pub(crate) fn over(self, base: Load) -> Load {
-        // Two ways to say one thing: whichever this uses silences the other one.
+        // A plan replaces the base's `members` and `duration`; `rate` and `outstanding` replace each other.
         let (planned, paced) = (self.plan.is_some(), self.rate.is_some() || self.outstanding.is_some());
         let asked: Vec<_> = self.expect.iter().map(|it| it.figure).collect();
         let kept = base.expect.into_iter().filter(|it| !asked.contains(&it.figure));
@@ -197,7 +199,7 @@ impl Load {
     }
 }
 
-/// The presets' names, for people.
+/// The names of the presets, separated by commas.
 pub(crate) fn names() -> String {
     PRESETS.map(|(name, _)| name).join(", ")
 }

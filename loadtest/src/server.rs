@@ -1,4 +1,4 @@
-//! What the servers under test cost: processor time and memory from `/proc`, counters from their `/metrics`.
+//! Resource usage of the servers under test: CPU time and memory from `/proc`, and counters from `/metrics`.
 
 use std::collections::BTreeMap;
 use std::io::{self, Read as _, Write as _};
@@ -8,65 +8,66 @@ use std::time::Duration;
 use procfs::process::Process;
 use serde::Serialize;
 
-/// How long one `/metrics` may take in each direction.
+/// Connect, read and write timeout of a `/metrics` scrape.
 const SCRAPE_PATIENCE: Duration = Duration::from_secs(2);
-/// More metrics than this are not read.
+/// Maximum number of bytes read from a `/metrics` response.
 const SCRAPE_BYTES_MAX: u64 = 8 << 20;
 
-/// Totals over all watched processes at one moment.
+/// Resource usage summed over all monitored processes.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Serialize)]
 pub(crate) struct Usage {
-    /// Processor time since their start.
+    /// CPU time since the processes started.
     pub(crate) cpu_seconds: f64,
     /// Resident memory.
     pub(crate) rss_bytes: u64,
-    /// The most resident memory they ever had.
+    /// Peak resident memory.
     pub(crate) rss_peak_bytes: u64,
-    /// Threads.
+    /// Number of threads.
     pub(crate) threads: u64,
 }
 
-/// The servers, as far as they can be looked into.
+/// The monitored servers, by process id and admin address.
 #[derive(Debug)]
 pub(crate) struct Servers {
     pids: Vec<i32>,
     admins: Vec<SocketAddr>,
 }
 
-/// Why a server cannot be looked into.
+/// A failure to monitor a server.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum ServerError {
     /// No such process, or it ended.
-    #[error("cannot read the figures of process {pid}: {error}")]
+    #[error("cannot read the resource usage of process {pid}: {error}")]
     Process {
         /// The process.
         pid: i32,
-        /// What the kernel said.
+        /// The error from reading `/proc`.
         error: procfs::ProcError,
     },
-    /// The admin port does not answer.
+    /// Scraping the admin port failed.
     #[error("cannot read http://{address}/metrics: {error}")]
     Metrics {
         /// The admin port.
         address: SocketAddr,
-        /// What happened.
+        /// The I/O or HTTP error.
         error: io::Error,
     },
 }
 
-/// Values by the name and labels they have in the exposition; several servers are added up.
+/// Metric samples, keyed by name and labels as in the exposition format, and summed over servers.
 pub(crate) type Metrics = BTreeMap<String, f64>;
 
 impl Servers {
-    /// Watches processes and admin ports; both may be empty.
+    /// Monitors the given processes and admin ports; both lists may be empty.
     pub(crate) fn new(pids: Vec<i32>, admins: Vec<SocketAddr>) -> Servers {
         Servers { pids, admins }
     }
 
-    /// What the processes have used so far, or say that they have; `None` when none is watched or none says it.
+    /// Current usage from `/proc`, or from the servers' process metrics if no pids were given. `None` if neither is
+    /// available.
     ///
     /// # Errors
-    /// A process cannot be read; without it the sum would be a lie.
+    /// A server cannot be read; a partial sum would be misleading.
     pub(crate) fn usage(&self) -> Result<Option<Usage>, ServerError> {
         if self.pids.is_empty() {
             return Ok(told(&self.metrics()?));
@@ -82,10 +83,10 @@ impl Servers {
         Ok(Some(total))
     }
 
-    /// The metrics of all admin ports, added up.
+    /// Scrapes all admin ports and sums their metrics.
     ///
     /// # Errors
-    /// One of them does not answer.
+    /// A scrape fails.
     pub(crate) fn metrics(&self) -> Result<Metrics, ServerError> {
         let mut total = Metrics::new();
         for address in &self.admins {
@@ -97,21 +98,17 @@ impl Servers {
     }
 }
 
-/// The admin ports of Starling nodes whose client ports these are: the next one each, as its defaults have it.
+/// Finds Starling admin ports by probing each target's port plus one, which is the default layout.
 pub(crate) fn discover(targets: &[SocketAddr]) -> Vec<SocketAddr> {
     let next = targets.iter().filter_map(|target| Some(SocketAddr::new(target.ip(), target.port().checked_add(1)?)));
     let is_starling = |metrics: Metrics| metrics.keys().any(|name| name.starts_with("starling_build_info"));
     next.filter(|admin| scrape_one(*admin).is_ok_and(is_starling)).collect()
 }
 
-/// What processes say of themselves.
+/// Derives usage from the standard `process_*` metrics.
 fn told(metrics: &Metrics) -> Option<Usage> {
     let whole = |name| metrics.get(name).map(|value| value.round());
-    #[expect(
-        clippy::cast_possible_truncation,
-        clippy::cast_sign_loss,
-        reason = "the conversion saturates, which is meant"
-    )]
+    #[expect(clippy::cast_possible_truncation, clippy::cast_sign_loss, reason = "saturation is intended")]
     let count = |name| whole(name).map_or(0, |value| value as u64);
     let rss_bytes = count("process_resident_memory_bytes");
     Some(Usage {
@@ -122,16 +119,16 @@ fn told(metrics: &Metrics) -> Option<Usage> {
     })
 }
 
-/// The metrics of one admin port.
+/// Scrapes and parses the metrics of one admin port.
 ///
 /// # Errors
-/// It does not answer.
+/// The request fails or the status is not 200.
 pub(crate) fn scrape_one(address: SocketAddr) -> Result<Metrics, ServerError> {
     let text = scrape(address).map_err(|error| ServerError::Metrics { address, error })?;
     Ok(parse(&text).map(|(name, value)| (name.to_owned(), value)).collect())
 }
 
-/// What changed: counters by how much they rose, everything else as it is now.
+/// The difference between two scrapes: the increase of each counter, and the latest value of every other metric.
 pub(crate) fn change(before: &Metrics, after: &Metrics) -> Metrics {
     let is_counter = |name: &str| name.split('{').next().is_some_and(|name| name.ends_with("_total"));
     let changed = after.iter().map(|(name, now)| {
@@ -156,8 +153,8 @@ fn scrape(address: SocketAddr) -> io::Result<String> {
     let mut stream = TcpStream::connect_timeout(&address, SCRAPE_PATIENCE)?;
     stream.set_read_timeout(Some(SCRAPE_PATIENCE))?;
     stream.set_write_timeout(Some(SCRAPE_PATIENCE))?;
-    // HTTP/1.0 makes the server end the answer by closing, so that there is no chunking to undo. One write: a server
-    // that answers the first piece and closes would reset the connection for the rest.
+    // With HTTP/1.0 the server ends the response by closing, so there is no chunked encoding. The request is a single
+    // write: a server that responds to a partial request and closes would reset the connection.
     stream.write_all(format!("GET /metrics HTTP/1.0\r\nHost: {address}\r\nConnection: close\r\n\r\n").as_bytes())?;
     let mut answer = String::new();
     stream.take(SCRAPE_BYTES_MAX).read_to_string(&mut answer)?;
@@ -172,7 +169,7 @@ fn scrape(address: SocketAddr) -> io::Result<String> {
 pub(crate) fn parse(text: &str) -> impl Iterator<Item = (&str, f64)> {
     let lines = text.lines().filter(|line| !line.starts_with('#'));
     lines.filter_map(|line| {
-        // A label value may hold spaces, so the name ends behind its labels.
+        // A label value may contain spaces, so the name ends at the closing brace.
         let end = line.rfind('}').map_or_else(|| line.find(' '), |brace| Some(brace + 1))?;
         let value = line[end..].split_whitespace().next()?.parse().ok()?;
         Some((&line[..end], value))
@@ -214,7 +211,7 @@ mod tests {
     #[test]
     fn the_admin_port_of_a_starling_is_the_next_one_and_others_are_left_alone() {
         let serve = |metrics: &'static str| {
-            // Two ports in a row, of which the first need not answer.
+            // Bind two consecutive ports. Only the second one has to respond.
             let pair = std::iter::repeat_with(|| {
                 let client = TcpListener::bind("127.0.0.1:0").unwrap();
                 let next = client.local_addr().unwrap().port().checked_add(1)?;

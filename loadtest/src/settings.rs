@@ -1,6 +1,6 @@
-//! A run whose every number has been checked against this machine.
+//! The settings of a run: its arguments and scenario, merged and validated against this machine's limits.
 //!
-//! Whatever cannot work is refused here, before a single connection is opened: exit code 2.
+//! Invalid settings are rejected with exit code 2 before any connection is opened.
 
 use std::net::{IpAddr, SocketAddr, ToSocketAddrs as _};
 use std::path::PathBuf;
@@ -18,7 +18,7 @@ use crate::plan::Plan;
 use crate::scenario::{Load, ScenarioError};
 use crate::wire::Pace;
 
-/// Every publisher number fits the marker, and its connection fits in beside the members.
+/// Maximum number of publishers. Every index fits the payload marker, and the connections fit beside the members.
 const PUBLISHERS_MAX: u16 = 10_000;
 const MEMBERS: u32 = 1000;
 const ARRIVALS: u32 = 1000;
@@ -27,17 +27,17 @@ const RATE: f64 = 10.0;
 const PAYLOAD: usize = 128;
 const ROOM: &str = "loadtest";
 
-/// A checked run.
+/// The validated parameters of a run.
 #[derive(Clone, Debug, Serialize, JsonSchema)]
 pub(crate) struct Settings {
-    /// The preset, or the file.
+    /// The preset name or scenario file.
     pub(crate) preset: String,
     #[schemars(with = "Vec<String>")]
     pub(crate) targets: Vec<SocketAddr>,
     #[serde(serialize_with = "as_text")]
     #[schemars(with = "String")]
     pub(crate) plan: Plan,
-    /// Whether the first measurement that fails is the last one.
+    /// Whether the run stops at the first measurement that fails.
     pub(crate) stops_at_failure: bool,
     pub(crate) pace: Pace,
     pub(crate) publishers: u16,
@@ -45,7 +45,7 @@ pub(crate) struct Settings {
     pub(crate) binary: bool,
     pub(crate) msgpack: bool,
     pub(crate) procs: u32,
-    /// Workers on other machines; then no process of this one connects.
+    /// Addresses of remote workers. If there are any, no local worker is started.
     #[schemars(with = "Vec<String>")]
     pub(crate) workers: Vec<SocketAddr>,
     #[serde(skip)]
@@ -59,7 +59,7 @@ pub(crate) struct Settings {
     #[schemars(with = "String")]
     pub(crate) dialect: Dialect,
     pub(crate) namespace: String,
-    /// May hold a secret.
+    /// The clients' auth payload. Omitted from reports because it may contain a secret.
     #[serde(skip)]
     pub(crate) auth: String,
     pub(crate) room: String,
@@ -87,10 +87,10 @@ pub(crate) struct Settings {
     pub(crate) marks: Option<PathBuf>,
 }
 
-/// Why a run cannot be started. Nothing was.
+/// Invalid arguments or scenario.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum UsageError {
-    /// The scenario.
+    /// The scenario cannot be loaded.
     #[error(transparent)]
     Scenario(#[from] ScenarioError),
     /// Not `http://host:port`.
@@ -102,27 +102,27 @@ pub(crate) enum UsageError {
     /// A name that does not resolve.
     #[error("cannot resolve `{0}`")]
     Resolve(String),
-    /// A target elsewhere.
-    #[error("{0} is not this machine; add --allow-remote if the load on it is welcome")]
+    /// A non-loopback target without `--allow-remote`.
+    #[error("{0} is not a loopback address; add --allow-remote if you are allowed to load-test it")]
     Remote(SocketAddr),
-    /// A number that makes no sense.
+    /// An invalid value or combination of values.
     #[error("{0}")]
     Number(&'static str),
-    /// The limit of open files.
-    #[error("{members} members do not fit {procs} process(es) of {limit} open files each; --procs {needed} would do")]
+    /// The connections exceed the open-file limit.
+    #[error("{members} members do not fit in {procs} process(es) of {limit} open files each; use --procs {needed}")]
     Descriptors {
         /// Members at the peak.
         members: u32,
-        /// Processes asked for.
+        /// The value of `--procs`.
         procs: u32,
         /// Hard limit of open files.
         limit: u64,
         /// Processes needed.
         needed: u32,
     },
-    /// The range of local ports.
+    /// The connections exceed the available local ports.
     #[error(
-        "{members} members are more than the {ports} that the local ports of one source address allow; name {needed} \
+        "{members} members exceed the {ports} that the local ports of one source address allow; use {needed} \
          addresses, such as --source-ips 127.0.0.2-127.0.0.{last}"
     )]
     Ports {
@@ -132,20 +132,20 @@ pub(crate) enum UsageError {
         ports: u32,
         /// Addresses needed.
         needed: u32,
-        /// Last byte of the last of them.
+        /// Final octet of the last suggested address.
         last: u32,
     },
 }
 
 impl RunArgs {
-    /// Checks everything against this machine, which may have `open_files` in a process.
+    /// Merges the arguments with their scenario and validates the result. `open_files` is the per-process limit.
     ///
     /// # Errors
-    /// What to change on the command line or in the scenario.
+    /// The error names the option or scenario key to change.
     pub(crate) fn check(self, open_files: u64) -> Result<Settings, UsageError> {
         let base = Load::of(&self.scenario)?;
         if base.plan.is_some() && (self.load.members.is_some() || self.load.duration.is_some()) {
-            return Err(UsageError::Number("this scenario has a plan; say --plan instead of --members or --duration"));
+            return Err(UsageError::Number("this scenario has a plan; use --plan instead of --members or --duration"));
         }
         let load = self.load.over(base);
         let rooms = load.rooms.unwrap_or(1);
@@ -207,7 +207,7 @@ impl RunArgs {
     }
 }
 
-/// The plan of a load, whichever way it says it.
+/// The explicit plan, or a stepped plan built from `members`, `arrivals` and `duration`.
 fn plan(load: &Load) -> Plan {
     if let Some(plan) = &load.plan {
         return plan.clone();
@@ -229,20 +229,20 @@ fn check_numbers(load: &Load, rooms: u32, publishers: u16, procs: Option<u32>) -
     } else if !load.zipf.is_none_or(|exponent| (0.0..=10.0).contains(&exponent)) {
         "zipf must be from 0 to 10"
     } else if load.churn.is_some_and(|stay| stay.is_zero()) {
-        "members must stay longer than no time at all"
+        "churn must be longer than 0"
     } else if !namespace.starts_with('/') || namespace.contains([',', '?']) {
         "a namespace must begin with / and contain neither comma nor question mark"
     } else if load.dialect == Some(Dialect::Nats) && (load.transport.is_some() || load.auth.is_some()) {
-        "a nats server knows no transports, and nobody who says something of himself"
+        "the nats dialect supports neither --transport nor --auth"
     } else if load.dialect == Some(Dialect::Nats) && load.msgpack == Some(true) {
-        "a nats server knows no parsers"
+        "the nats dialect does not support --msgpack"
     } else {
         return Ok(());
     };
     Err(UsageError::Number(complaint))
 }
 
-#[expect(clippy::disallowed_methods, reason = "load comes from machines that have a C library")]
+#[expect(clippy::disallowed_methods, reason = "the load generator runs on machines that have a C library")]
 fn resolve(url: &str) -> Result<Vec<SocketAddr>, UsageError> {
     let lowercase = url.trim().to_ascii_lowercase();
     if lowercase.starts_with("https://") || lowercase.starts_with("wss://") {
@@ -257,8 +257,8 @@ fn resolve(url: &str) -> Result<Vec<SocketAddr>, UsageError> {
     if servers.is_empty() { Err(UsageError::Resolve(address.to_owned())) } else { Ok(servers) }
 }
 
-/// Each server behind a name once, in an order that does not change: a headless service has an address for each, and one of
-/// the other family is the same server again.
+/// Sorts and deduplicates the addresses of a host name, so that each server appears once (a headless service has one
+/// address per pod). Only the first address family is kept: the other one lists the same servers again.
 fn servers(mut addresses: Vec<SocketAddr>) -> Vec<SocketAddr> {
     let family = addresses.first().map(SocketAddr::is_ipv4);
     addresses.retain(|address| Some(address.is_ipv4()) == family);

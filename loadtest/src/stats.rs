@@ -1,7 +1,7 @@
-//! Latencies as histograms that can be merged: percentiles are never averaged.
+//! Mergeable latency histograms, so that percentiles are never averaged.
 //!
-//! A histogram holds microseconds up to one hour at three significant digits; between processes and in reports it
-//! travels as base64 of the HdrHistogram V2 form.
+//! A histogram holds microseconds up to one hour with three significant digits. It is serialized as base64 of the
+//! HdrHistogram V2 format.
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
@@ -14,14 +14,14 @@ use serde::{Deserialize, Serialize};
 const MAX_US: u64 = 3_600_000_000;
 const SIGNIFICANT_DIGITS: u8 = 3;
 
-/// Points of a curve for every halving of what lies above.
+/// Points in a percentile curve for each halving of the distance to 100%.
 const SPECTRUM_STEPS: u32 = 5;
 
 /// A distribution of durations.
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) struct Latency(Histogram<u64>);
 
-/// The figures people read, in milliseconds.
+/// Count, mean and percentiles of a latency distribution, in milliseconds.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Serialize, JsonSchema)]
 pub(crate) struct Summary {
     pub(crate) count: u64,
@@ -57,17 +57,17 @@ impl Latency {
         self.0.len()
     }
 
-    /// The duration below which `quantile` (0 to 1) of all lie, in milliseconds; 0 when there are none.
+    /// The duration at `quantile` (0 to 1), in milliseconds; 0 if the histogram is empty.
     pub(crate) fn quantile_ms(&self, quantile: f64) -> f64 {
         milliseconds(self.0.value_at_quantile(quantile))
     }
 
-    /// The longest, in milliseconds.
+    /// The longest recorded duration, in milliseconds.
     pub(crate) fn max_ms(&self) -> f64 {
         milliseconds(self.0.max())
     }
 
-    /// The whole distribution as a curve: quantile (0 to 1) and milliseconds, more points the nearer to 1.
+    /// The percentile curve as (quantile, milliseconds) points, denser towards the tail.
     pub(crate) fn spectrum(&self) -> Vec<(f64, f64)> {
         if self.count() == 0 {
             return Vec::new();
@@ -76,7 +76,7 @@ impl Latency {
         points.map(|point| (point.quantile_iterated_to(), milliseconds(point.value_iterated_to()))).collect()
     }
 
-    /// The usual figures.
+    /// The count, mean and common percentiles.
     pub(crate) fn summary(&self) -> Summary {
         Summary {
             count: self.count(),

@@ -1,6 +1,6 @@
-//! One measured hold with everything that was found out about it, merged over all workers, and judged.
+//! The results of one measurement (a hold of the plan), merged over all workers and checked against the expectations.
 //!
-//! Percentiles come from merged histograms; the last member's time of a message is the largest over all workers.
+//! Percentiles come from merged histograms. A message's last-member latency is the maximum over all workers.
 
 mod merge;
 
@@ -15,15 +15,15 @@ use crate::settings::Settings;
 use crate::stats::{Latency, Summary};
 use crate::wire::{Grown, Pace, Published, Settled, SlowReaders};
 
-/// A generator that publishes later than this (99th percentile) measures itself.
+/// A step is invalid if the generator's p99 send delay exceeds this.
 const SLIP_MAX_MS: f64 = 5.0;
-/// A worker that uses more of a core than this may be what limits the figures.
+/// A step is invalid if a worker uses more than this share of a core, because the worker may be the bottleneck.
 const CORE_MAX: f64 = 0.95;
 
-/// How a ramp went, over all workers.
+/// The results of a ramp, merged over all workers.
 #[derive(Debug, Default)]
 pub(crate) struct Arrival {
-    /// Members joined at its end.
+    /// Members joined at the end of the ramp.
     pub(crate) joined: u32,
     retries: u64,
     joins_resent: u64,
@@ -33,65 +33,65 @@ pub(crate) struct Arrival {
     history: Option<(u32, u32)>,
 }
 
-/// The raw material of a step.
+/// The raw measurements from which a [`Step`] is built.
 #[derive(Debug)]
 pub(crate) struct Measured<'a> {
-    /// Members that the plan wants.
+    /// The planned number of members.
     pub(crate) members: u32,
-    /// When messages were published.
+    /// The publish rate or closed-loop window.
     pub(crate) pace: Pace,
-    /// From when to when, in seconds of the run.
+    /// Start and end, in seconds since the run began.
     pub(crate) span_s: (f64, f64),
-    /// The ramp before it.
+    /// The results of the preceding ramp.
     pub(crate) arrival: Arrival,
-    /// From every worker.
+    /// The publishing results of each worker.
     pub(crate) published: Vec<&'a Published>,
-    /// From every worker.
+    /// The receiving results of each worker.
     pub(crate) settled: Vec<&'a Settled>,
-    /// Server processes: before anyone connected, before the first message, after the last.
+    /// Server usage before any client connected, before the first message, and after the last message.
     pub(crate) usage: (Option<Usage>, Option<Usage>, Option<Usage>),
-    /// Between the latter two.
+    /// Time between the last two usage samples.
     pub(crate) seconds: f64,
 }
 
-/// A judged step.
+/// The results of one measurement.
 #[derive(Debug, Serialize, JsonSchema)]
 pub(crate) struct Step {
-    /// From the first message to the last look at what arrived, in seconds of the run.
+    /// Time of the first message and of the final count, in seconds since the run began.
     pub(crate) span_s: (f64, f64),
-    /// When messages were published.
+    /// The publish rate or closed-loop window.
     pub(crate) pace: Pace,
     pub(crate) members: u32,
-    /// Members that were there from the beginning to the end; only they can have lost something.
+    /// Members that stayed for the whole measurement. Lost messages are counted only for these.
     pub(crate) stayed: u32,
-    /// Members that were there at the beginning.
+    /// Members that were joined at the start.
     pub(crate) present: u32,
-    /// Members that should have been there at the end and were not.
+    /// Members that should have been joined at the end but were not.
     pub(crate) away: u32,
-    /// Members that left for good; another one came for each.
+    /// Members that left through churn; each was replaced.
     pub(crate) left: u64,
-    /// Connections that the storm broke.
+    /// Connections dropped by the disconnect storm.
     pub(crate) struck: u64,
-    /// Members that were back in their room after their connection had broken.
+    /// Members that were back in their room after losing their connection.
     pub(crate) returned: u64,
-    /// Of them those that the server gave their session back; they stayed, and are owed what they missed.
+    /// Returned members whose session was recovered. They count as having stayed and must receive missed messages.
     pub(crate) recovered: u64,
-    /// Who read too slowly; no other figure has them in it.
+    /// Results for slow readers, which all other fields exclude.
     pub(crate) slow: SlowReaders,
-    /// Notices of the server about other members.
+    /// Presence notifications received.
     pub(crate) notices: u64,
     pub(crate) publishers: u16,
-    /// How long was published.
+    /// Duration of publishing.
     pub(crate) seconds: f64,
     pub(crate) sent: u64,
     pub(crate) accepted: u64,
     pub(crate) delivered: u64,
-    /// Deliveries per second while it was published.
+    /// Deliveries per second during publishing.
     pub(crate) deliveries_per_second: f64,
     pub(crate) lost: u64,
     pub(crate) duplicated: u64,
     pub(crate) reordered: u64,
-    /// Different orders in the room that has most of them; 1 is one identical order everywhere.
+    /// The most distinct message orders observed in any room; 1 means that all members of each room agree.
     pub(crate) orders: u64,
     pub(crate) foreign: u64,
     pub(crate) disconnects: u64,
@@ -103,53 +103,53 @@ pub(crate) struct Step {
     pub(crate) stalls: u64,
     pub(crate) retries: u64,
     pub(crate) joins_resent: u64,
-    /// Reasons of failed connections, those that were tried again included.
+    /// Failed connection attempts by reason, including those that were retried.
     pub(crate) connect_failures: BTreeMap<String, u64>,
-    /// Fewest and most history items a join was answered with.
+    /// The fewest and most history items in a join ack.
     pub(crate) history: Option<(u32, u32)>,
     pub(crate) latency: Latencies,
     pub(crate) generator: Generator,
     pub(crate) server: Option<ServerFigures>,
     pub(crate) checks: Vec<Check>,
-    /// The distribution of `deliver`, `local` and `remote` as curves: quantile (0 to 1) and milliseconds.
+    /// Percentile curves of `deliver`, `local` and `remote`, as (quantile from 0 to 1, milliseconds) points.
     pub(crate) spectrum: BTreeMap<&'static str, Vec<(f64, f64)>>,
     #[serde(skip)]
     series: BTreeMap<&'static str, Latency>,
 }
 
-/// The distributions, summed up.
+/// Summaries of a step's latency distributions.
 #[derive(Debug, Serialize, JsonSchema)]
 pub(crate) struct Latencies {
     /// Intended send time to arrival.
     pub(crate) deliver: Summary,
-    /// The same, where publisher and member have the same target.
+    /// Delivery latency where publisher and member use the same target.
     pub(crate) local: Summary,
-    /// The same, where they have not.
+    /// Delivery latency where publisher and member use different targets.
     pub(crate) remote: Summary,
     /// Intended send time to arrival at the last member.
     pub(crate) last: Summary,
-    /// Intended send time to answer.
+    /// Intended send time to the publish ack.
     pub(crate) publish: Summary,
-    /// TCP connect to namespace.
+    /// Start of the TCP connection to the Socket.IO CONNECT reply.
     pub(crate) connect: Summary,
-    /// Join to its answer.
+    /// Join request to its ack.
     pub(crate) join: Summary,
-    /// The end of a connection to being in the room again.
+    /// Connection loss until the member is back in its room.
     pub(crate) reconnect: Summary,
 }
 
-/// Whether the generator can be trusted.
+/// Health of the load generator during a step.
 #[derive(Debug, Serialize, JsonSchema)]
 pub(crate) struct Generator {
     /// Intended to actual send time.
     pub(crate) slip: Summary,
     /// Cores used by each worker while publishing.
     pub(crate) cores: Vec<f64>,
-    /// Why the figures measure the generator, if they do.
+    /// Reasons why the generator may have limited the results; empty if the step is valid.
     pub(crate) invalid: Vec<String>,
 }
 
-/// What the server processes used for the step.
+/// Server resource usage during a step.
 #[derive(Clone, Copy, Debug, Serialize, JsonSchema)]
 pub(crate) struct ServerFigures {
     pub(crate) cpu_seconds: f64,
@@ -157,12 +157,12 @@ pub(crate) struct ServerFigures {
     pub(crate) cpu_seconds_per_million: f64,
     pub(crate) rss_bytes: u64,
     pub(crate) rss_peak_bytes: u64,
-    /// Growth since before anyone connected, per member and publisher.
+    /// Memory growth since before any client connected, per member and publisher.
     pub(crate) rss_bytes_per_connection: f64,
     pub(crate) threads: u64,
 }
 
-/// One expectation and what became of it.
+/// The result of one expectation.
 #[derive(Debug, Serialize, JsonSchema)]
 pub(crate) struct Check {
     pub(crate) expectation: String,
@@ -173,7 +173,7 @@ pub(crate) struct Check {
 }
 
 impl Arrival {
-    /// Merges what the workers say.
+    /// Merges the ramp results of all workers.
     pub(crate) fn new<'a>(grown: impl Iterator<Item = &'a Grown>) -> Arrival {
         let mut arrival = Arrival::default();
         for one in grown {
@@ -193,7 +193,7 @@ impl Arrival {
         arrival
     }
 
-    /// The reasons of failures, for people.
+    /// The connection failure reasons with their counts, as one line.
     pub(crate) fn reasons_text(&self) -> String {
         let reasons = self.reasons.iter().map(|(reason, times)| format!("{reason} ({times}×)"));
         reasons.collect::<Vec<_>>().join(", ")
@@ -217,7 +217,7 @@ impl Latencies {
 }
 
 impl Step {
-    /// Merges and judges.
+    /// Merges the workers' results and evaluates the expectations.
     pub(crate) fn new(settings: &Settings, measured: Measured<'_>) -> Step {
         let Measured { members, pace, span_s, arrival, published, settled, usage, seconds } = measured;
         let series = merge::series(&arrival, &published, &settled);
@@ -286,7 +286,7 @@ impl Step {
         self.checks.iter().all(|check| check.passed)
     }
 
-    /// A figure, if this step has it. Latencies in milliseconds.
+    /// The value of a metric, or `None` if it was not measured. Latencies are in milliseconds.
     pub(crate) fn value(&self, figure: Figure) -> Option<f64> {
         let count = |number: u64| Some(number as f64);
         match figure {

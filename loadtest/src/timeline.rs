@@ -1,7 +1,7 @@
-//! What a run looked like, second by second: the one record that the live view, the page and the series are made from.
+//! The per-second record of a run, from which the live view, the HTML plots and the CSV file are made.
 //!
-//! Invariants: ticks of workers go in, one second comes out; rates use each worker's own time between two ticks, so that they
-//! do not depend on when a tick was heard; percentiles come from merged histograms.
+//! Rates use each worker's own time between two ticks, so they do not depend on when the coordinator received a tick.
+//! Percentiles come from merged histograms.
 
 use schemars::JsonSchema;
 use serde::Serialize;
@@ -10,43 +10,43 @@ use crate::stats::Latency;
 use crate::watch::NodeSecond;
 use crate::wire::Tick;
 
-/// Everything that can be drawn over time.
+/// The time series and events of a run.
 #[derive(Clone, Debug, Default, Serialize, JsonSchema)]
 pub(crate) struct Timeline {
-    /// Names of the watched servers, in the order of [`Second::nodes`].
+    /// Names of the monitored servers, in the order of [`Second::nodes`].
     pub(crate) nodes: Vec<String>,
     pub(crate) seconds: Vec<Second>,
     pub(crate) marks: Vec<Mark>,
 }
 
-/// One second.
+/// The measurements of one second.
 #[derive(Clone, Debug, Default, Serialize, JsonSchema)]
 pub(crate) struct Second {
     /// Seconds since the run began.
     pub(crate) at_s: f64,
-    /// Members that the plan wants.
+    /// The planned number of members.
     pub(crate) planned: u32,
     /// Members that are joined.
     pub(crate) members: u32,
-    /// Messages per second.
+    /// Messages published per second.
     pub(crate) published: f64,
     /// Messages that reached a member, per second.
     pub(crate) delivered: f64,
-    /// Intended send time to arrival; absent when nothing arrived, and in a closed loop.
+    /// Intended send time to arrival; null if nothing arrived, and in a closed loop.
     pub(crate) p50_ms: Option<f64>,
     pub(crate) p90_ms: Option<f64>,
     pub(crate) p99_ms: Option<f64>,
     pub(crate) max_ms: Option<f64>,
-    /// Connections that broke, since the run began.
+    /// Unexpected disconnects since the run began.
     pub(crate) disconnects: u64,
-    /// In the phase so far.
+    /// Duplicate deliveries so far in the current measurement.
     pub(crate) duplicated: u64,
-    /// In the phase so far.
+    /// Out-of-order deliveries so far in the current measurement.
     pub(crate) reordered: u64,
     pub(crate) nodes: Vec<NodeSecond>,
 }
 
-/// Something that happened.
+/// An event on the timeline.
 #[derive(Clone, Debug, PartialEq, Serialize, JsonSchema)]
 pub(crate) struct Mark {
     /// Seconds since the run began.
@@ -55,19 +55,19 @@ pub(crate) struct Mark {
     pub(crate) text: String,
 }
 
-/// Who made it happen.
+/// The source of a timeline event.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, JsonSchema)]
 #[serde(rename_all = "lowercase")]
 pub(crate) enum MarkKind {
-    /// The plan.
+    /// A ramp, measurement or storm began.
     Plan,
-    /// A server: it stopped answering, drains, is back.
+    /// A server stopped responding, began to drain or responded again.
     Server,
-    /// Somebody who wrote to the file of marks.
+    /// A line was appended to the `--marks` file.
     User,
 }
 
-/// Makes a timeline of ticks.
+/// Builds a [`Timeline`] from worker ticks.
 #[derive(Debug)]
 pub(crate) struct Recorder {
     started_ns: u64,
@@ -76,7 +76,7 @@ pub(crate) struct Recorder {
     timeline: Timeline,
 }
 
-/// The last tick of a worker, and its rates since the one before.
+/// A worker's latest tick, and its rates since the previous tick.
 #[derive(Debug)]
 struct Pulse {
     tick: Tick,
@@ -85,7 +85,7 @@ struct Pulse {
 }
 
 impl Recorder {
-    /// A run of so many workers, against servers of these names, that begins at `now_ns`.
+    /// Starts recording at `now_ns`. `nodes` are the names of the monitored servers.
     pub(crate) fn new(workers: usize, nodes: Vec<String>, now_ns: u64) -> Recorder {
         Recorder {
             started_ns: now_ns,
@@ -95,7 +95,7 @@ impl Recorder {
         }
     }
 
-    /// A worker reported.
+    /// Records a worker's progress report.
     pub(crate) fn handle_tick(&mut self, worker: usize, tick: Tick) {
         self.recent.merge(&tick.deliver);
         let Some(pulse) = self.workers.get_mut(worker) else { return };
@@ -134,28 +134,28 @@ impl Recorder {
         self.timeline.seconds.push(second);
     }
 
-    /// Notes that something happened at `now_ns`.
+    /// Adds an event at `now_ns`.
     pub(crate) fn mark(&mut self, kind: MarkKind, text: String, now_ns: u64) {
         self.timeline.marks.push(Mark { at_s: self.seconds_at(now_ns), kind, text });
     }
 
-    /// Members joined, as far as the workers have said.
+    /// The number of joined members according to the latest ticks.
     pub(crate) fn members(&self) -> u32 {
         self.workers.iter().flatten().map(|pulse| pulse.tick.joined).sum()
     }
 
-    /// A moment as seconds since the run began.
+    /// Converts a clock reading to seconds since the run began.
     pub(crate) fn seconds_at(&self, now_ns: u64) -> f64 {
-        // Milliseconds are finer than anything here, and short in a file.
+        // Truncate to milliseconds, which is precise enough and keeps reports short.
         (now_ns.saturating_sub(self.started_ns) / 1_000_000) as f64 / 1000.0
     }
 
-    /// The record so far.
+    /// The timeline so far.
     pub(crate) fn timeline(&self) -> &Timeline {
         &self.timeline
     }
 
-    /// The whole record.
+    /// Returns the complete timeline.
     pub(crate) fn finish(self) -> Timeline {
         self.timeline
     }

@@ -1,27 +1,27 @@
-//! What one member has seen of every publisher: finds lost, duplicated and reordered messages, and remembers the order.
+//! Tracks the sequence numbers that one member receives, to detect lost, duplicated and reordered messages.
 //!
 //! - Every message is exactly one of: in order, skipping ahead, late (reordered), or seen before (duplicated).
-//! - The order is a rolling hash over the messages as they arrived, duplicates left out: two members of a room that saw
-//!   the same messages in the same order have the same hash.
-//! - Memory is bounded: at most [`GAPS_MAX`] gaps are remembered, however long each is; older ones count as lost.
+//! - The order is a rolling hash over the messages as they arrived, without duplicates. Two members of a room that
+//!   received the same messages in the same order have the same hash.
+//! - Memory is bounded: at most [`GAPS_MAX`] gaps of any length are tracked per publisher; older ones count as lost.
 
 use std::ops::Range;
 
-/// How many gaps in what one publisher sent a member remembers; older ones are given up as lost.
+/// Maximum number of sequence gaps tracked per publisher; older gaps count as lost.
 const GAPS_MAX: usize = 4096;
 /// An odd constant with well-mixed bits for the order hash.
 const MIX: u64 = 0x9e37_79b9_7f4a_7c15;
 
-/// How a message relates to those before it.
+/// How a received message relates to the previous ones from its publisher.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Sighting {
-    /// The one that had to come.
+    /// The next expected message.
     InOrder,
-    /// One or more before it have not come (yet).
+    /// At least one earlier message has not arrived yet.
     Ahead,
-    /// It was skipped over before: the order was broken.
+    /// The message fills a gap, so it was reordered.
     Late,
-    /// It has come before.
+    /// The message was already received.
     Duplicate,
 }
 
@@ -35,23 +35,23 @@ pub(crate) struct Tracker {
 #[derive(Clone, Debug, Default)]
 struct Stream {
     next: u32,
-    /// Ascending.
+    /// Missing sequence numbers, in ascending order.
     gaps: Vec<Range<u32>>,
     forgotten: u64,
-    /// Nothing has come since the member was away.
+    /// No new message has arrived since the member joined with a new session.
     was_away: bool,
 }
 
 impl Tracker {
-    /// Forgets everything and expects number 0 of each of `publishers`.
+    /// Clears all state and expects sequence number 0 from each of `publishers`.
     pub(crate) fn reset(&mut self, publishers: usize) {
         self.streams.clear();
         self.streams.resize(publishers, Stream::default());
         self.order = 0;
     }
 
-    /// Takes note of message `seq` of the room's publisher number `publisher`; `None` if there is no such publisher.
-    /// `id` names the publisher in the order hash.
+    /// Records message `seq` from the room's `publisher`-th publisher, whose global `id` goes into the order hash.
+    /// Returns `None` if there is no such publisher.
     pub(crate) fn observe(&mut self, publisher: usize, id: u16, seq: u32) -> Option<Sighting> {
         let sighting = self.streams.get_mut(publisher)?.observe(seq);
         if sighting != Sighting::Duplicate {
@@ -61,17 +61,17 @@ impl Tracker {
         Some(sighting)
     }
 
-    /// The member was away: what it has missed is nobody's fault, and what comes again still is.
+    /// Ignores the next gap of every publisher, after a join with a new session. Duplicates are still detected.
     pub(crate) fn skip_gap(&mut self) {
         self.streams.iter_mut().for_each(|stream| stream.was_away = true);
     }
 
-    /// The hash of everything seen since the reset, in its order.
+    /// The order hash of all messages received since the last reset.
     pub(crate) fn order(&self) -> u64 {
         self.order
     }
 
-    /// How many of the first `sent` messages of `publisher` never came, those in `refused` (ascending) not being owed.
+    /// How many of the first `sent` messages of `publisher` never arrived, excluding those in `refused` (ascending).
     pub(crate) fn lost(&self, publisher: usize, sent: u32, refused: &[u32]) -> u64 {
         let Some(stream) = self.streams.get(publisher) else { return 0 };
         let refused_before = |end: u32| refused.partition_point(|seq| *seq < end);

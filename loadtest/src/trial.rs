@@ -1,10 +1,10 @@
-//! Trials: promises of a server that no steady load shows, each measured from outside.
+//! Trials: black-box checks of server guarantees that a steady load does not exercise.
 //!
-//! `joins` joins a room while it is published to as fast as the server is promised to take it; `stalled` lets most members
-//! of a room stop reading; `waiting` cuts thousands of clients off that may come back; `overload` publishes ten times what the
-//! server takes. Each prints what it saw as one JSON object on stdout and a sentence on stderr.
+//! `joins` joins a busy room, `stalled` has most members stop reading, `waiting` leaves thousands of sessions awaiting
+//! recovery, and `overload` publishes at ten times the server's capacity. Each prints its result as one JSON object on
+//! stdout and a summary on stderr.
 //!
-//! Invariant: one process and one clock, so that no figure is a difference of two clocks.
+//! A trial runs in one process, so all its timestamps come from the same clock.
 
 mod joins;
 mod overload;
@@ -21,34 +21,34 @@ pub(crate) use overload::OverloadArgs;
 pub(crate) use stalled::StalledArgs;
 pub(crate) use waiting::WaitingArgs;
 
-/// The event that carries a number and the time it was to be sent.
+/// The name of the published event. Its arguments are a sequence number and the intended send time.
 const EVENT: &str = "m";
-/// The one room.
+/// The room that trials use.
 const ROOM: &str = "trial";
-/// How long a server may say nothing at all.
+/// How long a client waits for data from the server.
 const PATIENCE: Duration = Duration::from_secs(20);
 
-/// Why a trial came to no result.
+/// An error that prevented a trial from completing.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum TrialError {
-    /// The socket.
+    /// A socket error.
     #[error("connection: {0}")]
     Io(#[from] std::io::Error),
-    /// Frames that no server of this protocol writes.
-    #[error("frames: {0}")]
+    /// The server sent an invalid WebSocket frame.
+    #[error("invalid WebSocket frame: {0}")]
     Frame(#[from] protocol::engine::frame::FrameError),
-    /// The server said something that fits nowhere.
-    #[error("wanted {wanted}, saw {seen}")]
+    /// The server sent an unexpected packet.
+    #[error("expected {wanted}, got {seen}")]
     Unexpected {
-        /// What should have come.
+        /// A description of the expected packet.
         wanted: &'static str,
-        /// The beginning of what came.
+        /// The start of the received packet.
         seen: String,
     },
-    /// Nothing came for [`PATIENCE`].
-    #[error("the server said nothing for {} s", PATIENCE.as_secs())]
+    /// No data arrived within [`READ_TIMEOUT`].
+    #[error("the server sent nothing for {} s", PATIENCE.as_secs())]
     Silent,
-    /// The server cannot be looked into.
+    /// The server's resource usage cannot be read.
     #[error(transparent)]
     Server(#[from] crate::server::ServerError),
 }
@@ -104,7 +104,7 @@ fn run<T>(trial: impl Future<Output = Result<T, TrialError>>) -> anyhow::Result<
     Ok(tokio::task::LocalSet::new().block_on(&runtime, trial)?)
 }
 
-/// A server to try.
+/// The server under test.
 #[derive(Clone, Debug, clap::Args)]
 pub(crate) struct Target {
     /// Client port of the server.

@@ -1,6 +1,6 @@
-//! What people see while a run is under way: a live view in a terminal, else one line a second.
+//! Progress output during a run: a live view in a terminal, otherwise one line per second.
 //!
-//! Invariant: a view only reads the record; what it shows is in the reports too.
+//! A view only reads the timeline, so the values it shows are also in the reports.
 
 use std::io::IsTerminal as _;
 
@@ -14,13 +14,13 @@ use crate::timeline::{Second, Timeline};
 
 /// Where progress is shown.
 pub(crate) struct View {
-    /// The whole terminal; lines on stderr otherwise.
+    /// The full-screen view, or `None` when printing lines to stderr.
     live: Option<Live>,
     newest: watch::Sender<Second>,
 }
 
 impl View {
-    /// A live view if there is a terminal for it and nobody wants lines.
+    /// Opens the live view if there is a terminal and `plain` is not set; otherwise prints the heading.
     pub(crate) fn open(settings: &Settings, plain: bool) -> View {
         let terminal = std::io::stdout().is_terminal() && std::io::stderr().is_terminal();
         let heading = report::heading(settings);
@@ -31,22 +31,22 @@ impl View {
         View { live, newest: watch::Sender::default() }
     }
 
-    /// The newest second, for whoever else shows it.
+    /// Subscribes to the latest second, for the Prometheus exporter.
     pub(crate) fn seconds(&self) -> watch::Receiver<Second> {
         self.newest.subscribe()
     }
 
-    /// Whether [`View::frame`] wants to be called.
+    /// Whether the live view is active, so that [`View::frame`] should be called regularly.
     pub(crate) fn is_live(&self) -> bool {
         self.live.is_some()
     }
 
-    /// Draws; whether somebody wants the run to end.
+    /// Draws one frame. Returns `true` if the user pressed a quit key.
     pub(crate) fn frame(&mut self, timeline: &Timeline) -> bool {
         self.live.as_mut().is_some_and(|live| live.frame(timeline))
     }
 
-    /// Another second is over.
+    /// Shows the second that has just ended.
     pub(crate) fn second(&mut self, timeline: &Timeline) {
         let Some(second) = timeline.seconds.last() else { return };
         self.newest.send_replace(second.clone());
@@ -55,14 +55,14 @@ impl View {
         }
     }
 
-    /// Something happened that is marked in the record.
+    /// Prints a timeline event. The live view reads events from the timeline instead.
     pub(crate) fn mark(&mut self, text: &str) {
         if !self.is_live() {
             eprintln!("{text}");
         }
     }
 
-    /// Something to know that is in no record.
+    /// Shows a message that is not part of the timeline.
     pub(crate) fn note(&mut self, text: &str) {
         match &mut self.live {
             None => eprintln!("{text}"),
@@ -70,7 +70,7 @@ impl View {
         }
     }
 
-    /// A measurement is over.
+    /// Shows the summary line of a finished measurement.
     pub(crate) fn step(&mut self, settings: &Settings, step: &Step) {
         self.note(&report::step_line(settings, step));
     }

@@ -1,7 +1,7 @@
-//! What each server says of itself once a second: processor time, memory, connections, bytes that wait.
+//! Samples each server once per second: CPU time, memory, connections and queued bytes.
 //!
-//! Invariants: nothing here holds the load up, because every server is read by a task of its own; a server that does not
-//! answer is a finding and no error.
+//! Every server is sampled by its own task, so a slow server does not delay the run. An unresponsive server is recorded
+//! on the timeline and is not an error.
 
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -15,20 +15,20 @@ use tokio_util::task::TaskTracker;
 use crate::clock;
 use crate::server::{Metrics, ServerError, Servers, scrape_one};
 
-/// Gauges whose sum is what waits inside a Starling node, in bytes.
+/// Gauges whose sum is the number of bytes queued inside a Starling node.
 const QUEUES: [&str; 4] =
     ["starling_mailbox_bytes", "starling_mesh_queue_bytes", "starling_store_queue_bytes", "starling_held_bytes"];
 
-/// Where the figures of a server are read.
+/// Where a server's samples come from.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Source {
-    /// Its `/metrics`.
+    /// The server's `/metrics` endpoint.
     Admin(SocketAddr),
-    /// The process on this machine.
+    /// The `/proc` entry of a local process.
     Process(i32),
 }
 
-/// One look.
+/// One reading of a server's resource usage.
 #[derive(Clone, Debug, Default, PartialEq)]
 struct Look {
     at_ns: u64,
@@ -40,10 +40,10 @@ struct Look {
     draining: bool,
 }
 
-/// A server in one second; what it does not tell is absent.
+/// A server's state during one second. Values that the server does not expose are null.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, JsonSchema)]
 pub(crate) struct NodeSecond {
-    /// Whether it answered.
+    /// Whether the server responded.
     pub(crate) up: bool,
     /// Processor cores in use.
     pub(crate) cores: Option<f64>,
@@ -51,15 +51,15 @@ pub(crate) struct NodeSecond {
     pub(crate) rss_bytes: Option<f64>,
     /// Open client connections.
     pub(crate) connections: Option<f64>,
-    /// Bytes that wait for clients, for other nodes and for the disk.
+    /// Bytes queued for clients, other nodes and the disk.
     pub(crate) queue_bytes: Option<f64>,
     /// Bytes a second to and from other nodes.
     pub(crate) mesh_bytes_per_second: Option<f64>,
-    /// Whether it gives its connections up.
+    /// Whether the server is draining its connections.
     pub(crate) draining: bool,
 }
 
-/// All watched servers.
+/// The latest samples of all monitored servers.
 #[derive(Debug)]
 pub(crate) struct Watch {
     nodes: Vec<Node>,
@@ -74,7 +74,7 @@ struct Node {
 }
 
 impl Watch {
-    /// Watches admin ports, or processes where there are none.
+    /// Starts sampling the admin ports, or the processes if no admin ports are given.
     pub(crate) fn start(admins: &[SocketAddr], pids: &[i32], tasks: &TaskTracker) -> Watch {
         let sources: Vec<Source> = match admins {
             [] => pids.iter().copied().map(Source::Process).collect(),
@@ -92,17 +92,17 @@ impl Watch {
         Watch { nodes: nodes.collect() }
     }
 
-    /// Their names.
+    /// The servers' display names.
     pub(crate) fn names(&self) -> Vec<String> {
         self.nodes.iter().map(|node| node.name.clone()).collect()
     }
 
-    /// What they did since this was last asked, and what people should know of it.
+    /// Returns each server's state since the previous call, and a message for each change of status.
     pub(crate) fn second(&mut self) -> (Vec<NodeSecond>, Vec<String>) {
         let mut events = Vec::new();
         let seconds = self.nodes.iter_mut().map(|node| {
             let look = node.looks.borrow_and_update().clone();
-            // Before its first answer nothing is known, and silence is no news.
+            // A server that has never responded produces no status event.
             if look.is_none() && node.last.is_none() {
                 return NodeSecond::default();
             }
@@ -123,7 +123,7 @@ async fn follow(source: Source, out: watch::Sender<Option<Look>>) {
     seconds.set_missed_tick_behavior(MissedTickBehavior::Delay);
     while !out.is_closed() {
         seconds.tick().await;
-        // Reading blocks for as long as a server takes to answer, up to its limit.
+        // A scrape blocks until the server responds or the timeout expires.
         let look = tokio::task::spawn_blocking(move || look(source)).await;
         out.send_replace(look.ok().and_then(Result::ok));
     }
@@ -158,7 +158,7 @@ fn of_metrics(metrics: &Metrics) -> Look {
 
 fn between(before: Option<&Look>, now: Option<&Look>) -> NodeSecond {
     let Some(now) = now else { return NodeSecond::default() };
-    // A server that started again counts from 0, and the same look twice has no time in it.
+    // There is no rate if a restart reset the counter, or if both samples are the same one.
     let seconds = before.map_or(0.0, |before| now.at_ns.saturating_sub(before.at_ns) as f64 / 1e9);
     let rate = |before: f64, now: f64| (seconds > 0.0 && now >= before).then(|| (now - before) / seconds);
     NodeSecond {
@@ -175,8 +175,8 @@ fn between(before: Option<&Look>, now: Option<&Look>) -> NodeSecond {
 fn event(last: &NodeSecond, now: &NodeSecond) -> Option<&'static str> {
     match (last, now) {
         (NodeSecond { up: true, .. }, NodeSecond { up: false, .. }) => Some("does not answer"),
-        (NodeSecond { up: false, .. }, NodeSecond { up: true, .. }) => Some("answers"),
-        (NodeSecond { draining: false, .. }, NodeSecond { draining: true, .. }) => Some("drains"),
+        (NodeSecond { up: false, .. }, NodeSecond { up: true, .. }) => Some("answers again"),
+        (NodeSecond { draining: false, .. }, NodeSecond { draining: true, .. }) => Some("is draining"),
         _ => None,
     }
 }
@@ -199,7 +199,7 @@ mod tests {
         ));
         assert_eq!((look.cpu_seconds, look.rss_bytes, look.draining), (3.5, 1000.0, true));
         assert_eq!((look.connections, look.queue_bytes, look.mesh_bytes), (Some(9.0), Some(15.0), Some(100.0)));
-        assert_eq!(of_metrics(&metrics("other 1\n")).connections, None, "what is not told is not zero");
+        assert_eq!(of_metrics(&metrics("other 1\n")).connections, None, "a missing metric is not zero");
     }
 
     #[test]
@@ -217,8 +217,8 @@ mod tests {
         let (up, down) = (NodeSecond { up: true, ..NodeSecond::default() }, NodeSecond::default());
         let drains = NodeSecond { up: true, draining: true, ..NodeSecond::default() };
         assert_eq!(event(&up, &down), Some("does not answer"));
-        assert_eq!(event(&down, &up), Some("answers"));
-        assert_eq!(event(&up, &drains), Some("drains"));
+        assert_eq!(event(&down, &up), Some("answers again"));
+        assert_eq!(event(&up, &drains), Some("is draining"));
         assert_eq!((event(&up, &up), event(&drains, &drains)), (None, None));
     }
 }

@@ -1,8 +1,8 @@
-//! What the coordinator and its workers say to each other: one JSON value a line, over the worker's stdin and stdout.
+//! Messages between the coordinator and its workers: one JSON value per line, over the worker's stdin and stdout.
 //!
-//! The conversation: `Setup`, then for every ramp `Grow` → `Grown`, for every hold `Begin` → `Armed`, `Go` → (`Tick`s)
-//! `Published`, `Settle` → `Settled`. `Armed` from all before `Go` to any: no message can arrive at a member that has
-//! not reset its counters. A worker ends when its stdin does.
+//! The coordinator sends `Setup` once, `Grow` for every ramp, and `Begin`, `Go` and `Settle` for every hold. It sends
+//! `Go` only after all workers have replied `Armed`, so no message can reach a member that has not reset its counters.
+//! A worker exits when its stdin closes.
 
 use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr};
@@ -14,52 +14,52 @@ use crate::client::Dialect;
 use crate::habits::{Mix, Reconnect, Slow, Storm};
 use crate::stats::Latency;
 
-/// From the coordinator to a worker.
+/// A message from the coordinator to a worker.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) enum Order {
-    /// Before everything: what time is it there?
+    /// Requests the worker's clock reading. Only valid before `Setup`.
     Clock,
-    /// First, once: who you are and what the whole test looks like.
+    /// Configures the worker. Sent once, before any ramp.
     Setup(Box<Spec>),
-    /// Be part of a test with `members` members in all within `over_ns`.
+    /// Starts a ramp to a total of `members` members.
     Grow {
         /// Members in the whole test; each worker knows its share.
         members: u32,
-        /// How long the change takes.
+        /// The duration of the ramp.
         over_ns: u64,
     },
-    /// Forget what was counted and be ready to publish and to receive.
+    /// Resets the counters and prepares a new phase.
     Begin(Phase),
     /// Publish from `start_ns` on.
     Go {
-        /// [`crate::clock::now_ns`] of the first message.
+        /// The scheduled time of the first message ([`crate::clock::now_ns`]).
         start_ns: u64,
     },
     /// Stop publishing now.
     Halt,
-    /// Nothing is published any more and everything had time to arrive: compare with what was sent.
+    /// Publishing has ended: wait for remaining deliveries, then compare them with what each publisher sent.
     Settle(Vec<Account>),
 }
 
-/// From a worker to the coordinator.
+/// A message from a worker to the coordinator.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) enum Notice {
-    /// The answer to `Clock`.
+    /// The reply to `Clock`.
     Clock {
         /// [`crate::clock::now_ns`] of the worker.
         at_ns: u64,
     },
-    /// The answer to `Grow`, when everyone has joined, left or given up.
+    /// The reply to `Grow`, once every client has joined, left or given up.
     Grown(Box<Grown>),
-    /// The answer to `Begin`.
+    /// The reply to `Begin`.
     Armed,
-    /// Once a second, and whenever the worker falls silent.
+    /// A progress report, sent once per second.
     Tick(Box<Tick>),
-    /// Publishing has ended and every answer came or was waited for.
+    /// Publishing has ended, and every ack has arrived or timed out.
     Published(Box<Published>),
-    /// The answer to `Settle`.
+    /// The reply to `Settle`.
     Settled(Box<Settled>),
-    /// The worker cannot go on and ends.
+    /// The worker failed and is exiting.
     Fatal(String),
 }
 
@@ -68,47 +68,47 @@ pub(crate) enum Notice {
 pub(crate) struct Spec {
     /// This worker's number.
     pub(crate) worker: u32,
-    /// What to add to this worker's clock to have the coordinator's; 0 on the same machine.
+    /// The offset to add to this worker's clock to get the coordinator's; 0 on the same machine.
     pub(crate) clock_offset_ns: i64,
     /// How many workers there are. Member and publisher `i` belong to worker `i % workers`.
     pub(crate) workers: u32,
-    /// Servers, resolved. Member and publisher `i` talk to target `i % targets`.
+    /// Resolved server addresses. Member and publisher `i` connect to target `i % targets`.
     pub(crate) targets: Vec<SocketAddr>,
-    /// Local addresses to connect from, in turn; empty lets the kernel choose.
+    /// Local addresses to connect from, round-robin; if empty, the kernel chooses.
     pub(crate) sources: Vec<IpAddr>,
-    /// Events to speak.
+    /// The events used to join and publish.
     pub(crate) dialect: Dialect,
-    /// Transports to speak them over.
+    /// The members' transports.
     pub(crate) transport: Mix,
-    /// `/` or `/name`.
+    /// The namespace: `/` or `/name`.
     pub(crate) namespace: String,
-    /// What clients say of themselves when they connect, as JSON; may be empty.
+    /// The clients' auth payload as JSON; may be empty.
     pub(crate) auth: String,
     /// Room name, followed by a number when there are several.
     pub(crate) room: String,
     /// How many rooms. Publisher `i` publishes to room `i % rooms`.
     pub(crate) rooms: u32,
-    /// How unlike they are; see [`crate::rooms::Rooms`].
+    /// Zipf exponent of the room sizes; 0 gives equal sizes.
     pub(crate) zipf: f64,
-    /// Publishers in the whole test; they are connections of their own and no members.
+    /// Publishers across all workers. Each has its own connection and joins no room.
     pub(crate) publishers: u16,
     /// Size of every payload in bytes.
     pub(crate) payload: usize,
-    /// Whether payloads are bytes and no text.
+    /// Whether payloads are sent as binary attachments.
     pub(crate) binary: bool,
-    /// Whether clients have the msgpack parser.
+    /// Whether clients use the msgpack parser.
     pub(crate) msgpack: bool,
-    /// How many history items a member asks for when it joins.
+    /// The number of history items that a member requests when it joins.
     pub(crate) history: u32,
-    /// Whether members are listed.
+    /// Whether members join with presence.
     pub(crate) presence: bool,
-    /// Who reads too slowly.
+    /// The share and read rate of slow readers.
     pub(crate) slow: Option<Slow>,
     /// Seconds that a member stays on average while messages are published.
     pub(crate) churn_s: Option<f64>,
-    /// Whose connections break, and when in a phase.
+    /// The disconnect storm in each phase.
     pub(crate) storm: Option<Storm>,
-    /// How they come back.
+    /// How clients reconnect.
     pub(crate) reconnect: Reconnect,
 }
 
@@ -118,8 +118,8 @@ impl Spec {
         index as usize % self.targets.len().max(1)
     }
 
-    /// Which of its target's members member `index` is: consecutive members differ in target first, so that every room is
-    /// on every target.
+    /// The position of member `index` among its target's members. Consecutive members use different targets, so every
+    /// room has members on every target.
     pub(crate) fn turn_of_member(&self, index: u32) -> u32 {
         index / u32::try_from(self.targets.len()).unwrap_or(1).max(1)
     }
@@ -129,7 +129,7 @@ impl Spec {
         u32::from(index) % self.rooms.max(1)
     }
 
-    /// Which of its room's publishers publisher `index` is.
+    /// The position of publisher `index` among its room's publishers.
     pub(crate) fn rank_in_room(&self, index: u16) -> usize {
         usize::from(index) / self.rooms.max(1) as usize
     }
@@ -150,34 +150,34 @@ impl Spec {
     }
 }
 
-/// One hold of the plan.
+/// One measurement: a hold of the plan.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
 pub(crate) struct Phase {
-    /// Stamped into every payload.
+    /// The phase's id, which every payload carries.
     pub(crate) run: u32,
-    /// When messages are published.
+    /// The publish rate or closed-loop window.
     pub(crate) pace: Pace,
-    /// For how long.
+    /// How long to publish.
     pub(crate) duration_ns: u64,
 }
 
-/// When the next message leaves.
+/// How publishing is paced.
 #[derive(Clone, Copy, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
 pub(crate) enum Pace {
-    /// Open loop: so many a second over all publishers, whatever the server does.
+    /// Open loop: a fixed total rate, regardless of how fast the server responds.
     Open {
         /// Messages per second.
         per_second: f64,
     },
-    /// Closed loop: each publisher keeps this many on the way.
+    /// Closed loop: each publisher keeps a fixed number of messages in flight.
     Closed {
         /// Messages per publisher.
         outstanding: u32,
     },
 }
 
-/// How a ramp went.
+/// One worker's results of a ramp.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) struct Grown {
     /// Members of this worker that are joined now.
@@ -186,22 +186,22 @@ pub(crate) struct Grown {
     pub(crate) failed: u32,
     /// Connection attempts that were repeated.
     pub(crate) retries: u64,
-    /// Join requests that were repeated because no answer came.
+    /// Join requests that were resent because no ack arrived.
     pub(crate) joins_resent: u64,
-    /// The first few reasons for failures, for people.
+    /// Failed connection attempts by reason.
     pub(crate) reasons: BTreeMap<String, u64>,
-    /// TCP connect to Socket.IO CONNECT, of this ramp.
+    /// Start of the TCP connection to the Socket.IO CONNECT reply.
     pub(crate) connect: Latency,
-    /// Join to its answer, of this ramp.
+    /// Join request to its ack.
     pub(crate) join: Latency,
-    /// Fewest and most history items in a join answer of this ramp, when history was asked for.
+    /// The fewest and most history items in a join ack.
     pub(crate) history: Option<(u32, u32)>,
 }
 
-/// What happened since the last tick, and totals of the phase.
+/// A worker's progress report: totals, and latencies since the previous tick.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) struct Tick {
-    /// When the worker said so, so that rates do not depend on when it was heard.
+    /// When the worker created the tick, so that rates do not depend on when it is received.
     pub(crate) at_ns: u64,
     /// Members joined now.
     pub(crate) joined: u32,
@@ -209,118 +209,119 @@ pub(crate) struct Tick {
     pub(crate) published: u64,
     /// Messages received for the first time in this phase.
     pub(crate) delivered: u64,
-    /// Members lost since they joined, over the whole test.
+    /// Unexpected disconnects since the run began.
     pub(crate) disconnects: u64,
     /// Duplicates in this phase.
     pub(crate) duplicated: u64,
-    /// Late ones in this phase.
+    /// Out-of-order deliveries in this phase.
     pub(crate) reordered: u64,
     /// Intended send time to arrival, since the last tick.
     pub(crate) deliver: Latency,
 }
 
-/// What one publisher did in a phase.
+/// The messages that one publisher sent in a phase.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) struct Account {
-    /// Its number in the whole test.
+    /// The publisher's index across all workers.
     pub(crate) publisher: u16,
     /// Messages sent, numbered from 0.
     pub(crate) sent: u32,
-    /// Those that were refused or never answered, ascending: members are not owed them.
+    /// Sequence numbers that were refused or never acked, ascending. Members are not expected to receive them.
     pub(crate) refused: Vec<u32>,
 }
 
-/// The sending half of a phase.
+/// One worker's publishing results for a phase.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) struct Published {
     /// One per publisher of this worker.
     pub(crate) accounts: Vec<Account>,
     /// Intended to actual send time.
     pub(crate) slip: Latency,
-    /// Intended send time to answer.
+    /// Intended send time to the publish ack.
     pub(crate) publish: Latency,
-    /// Messages that never got an answer.
+    /// Messages that were never acked.
     pub(crate) unanswered: u64,
-    /// Answers whose offset did not rise within an epoch.
+    /// Acks whose offset did not increase within an epoch.
     pub(crate) offsets_back: u64,
-    /// Times an answer had another epoch than the one before.
+    /// Acks whose epoch differed from that of the previous ack.
     pub(crate) epochs_changed: u64,
-    /// Times a closed loop stood still and gave up waiting for one message.
+    /// Messages that a closed loop stopped waiting for after a timeout.
     pub(crate) stalls: u64,
     /// Refusals by their code.
     pub(crate) codes: BTreeMap<String, u64>,
     /// Processor time of this worker while it published.
     pub(crate) cpu_ns: u64,
-    /// How long it published and waited for answers.
+    /// Time spent publishing and waiting for acks.
     pub(crate) window_ns: u64,
     /// Messages received for the first time while it published.
     pub(crate) delivered: u64,
 }
 
-/// Who came, went and returned while a phase was measured.
+/// Churn and reconnects during a phase.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) struct Moves {
-    /// Members that left for good; another one came for each.
+    /// Members that left through churn; each was replaced.
     pub(crate) left: u64,
-    /// Connections that the storm broke.
+    /// Connections dropped by the disconnect storm.
     pub(crate) struck: u64,
-    /// Members that were back in their room after their connection had broken.
+    /// Members that were back in their room after losing their connection.
     pub(crate) returned: u64,
-    /// Of them those that the server gave their session back, so that they are owed what they missed.
+    /// Returned members whose session was recovered, and which must therefore receive missed messages.
     pub(crate) recovered: u64,
-    /// Attempts to connect that failed meanwhile.
+    /// Failed connection attempts.
     pub(crate) failed: u64,
-    /// TCP connect to Socket.IO CONNECT, of all who came.
+    /// Start of the TCP connection to the Socket.IO CONNECT reply, for replacements and reconnects.
     pub(crate) connect: Latency,
-    /// Join to its answer, of all who came.
+    /// Join request to its ack, for replacements and reconnects.
     pub(crate) join: Latency,
-    /// The end of a connection to being in the room again.
+    /// Connection loss until the member is back in its room.
     pub(crate) reconnect: Latency,
 }
 
-/// What those who read too slowly came to.
+/// Results for the members that read slowly.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub(crate) struct SlowReaders {
-    /// How many there are.
+    /// The number of slow readers.
     pub(crate) members: u32,
-    /// Messages that they read.
+    /// Messages that slow readers read.
     pub(crate) delivered: u64,
-    /// Times one found its connection closed; it notices only after reading what was sent before.
+    /// Closed connections that slow readers noticed. A reader notices only after reading all data sent before the
+    /// close.
     pub(crate) cut: u64,
 }
 
-/// The receiving half of a phase.
+/// One worker's receiving results for a phase.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) struct Settled {
-    /// Members that were there at the beginning.
+    /// Members that were joined at the start.
     pub(crate) present: u32,
-    /// Members that should have been there at the end and were not.
+    /// Members that should have been joined at the end but were not.
     pub(crate) away: u32,
-    /// Who came and went.
+    /// Churn and reconnects.
     pub(crate) moves: Moves,
-    /// Who read too slowly; no other figure has them in it.
+    /// Results for slow readers, which all other fields exclude.
     pub(crate) slow: SlowReaders,
-    /// Notices of the server about other members.
+    /// Presence notifications received.
     pub(crate) notices: u64,
-    /// Members that were there from the beginning to the end.
+    /// Members that stayed for the whole phase.
     pub(crate) members: u32,
     /// Messages that were new to their member.
     pub(crate) delivered: u64,
-    /// Messages that never came, over all members that stayed.
+    /// Messages that never arrived, summed over the members that stayed.
     pub(crate) lost: u64,
-    /// Messages that came again.
+    /// Messages that a member had already received.
     pub(crate) duplicated: u64,
     /// Messages that came after a later one of the same publisher.
     pub(crate) reordered: u64,
-    /// Messages of an earlier phase or of nobody we know.
+    /// Messages from an earlier phase, another room or an unknown publisher.
     pub(crate) foreign: u64,
     /// Connections that ended during the phase.
     pub(crate) disconnects: u64,
     /// Latency where member and publisher have the same target.
     pub(crate) local: Latency,
-    /// Latency where they have not.
+    /// Latency where member and publisher use different targets.
     pub(crate) remote: Latency,
-    /// Per room, how many members have which order hash.
+    /// Per room, the number of members with each order hash.
     pub(crate) orders: BTreeMap<u32, BTreeMap<u64, u32>>,
     /// Per publisher and message, microseconds until the last of this worker's members had it.
     pub(crate) slowest: BTreeMap<u16, Vec<u32>>,

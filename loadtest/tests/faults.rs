@@ -1,4 +1,4 @@
-//! The whole program against a server that does wrong on purpose: every fault is found, named and has its exit code.
+//! Runs the `loadtest` binary against a server with injected faults, and checks each fault's report and exit code.
 
 #![expect(clippy::unwrap_used, reason = "a test helper that cannot go on fails its test")]
 
@@ -12,7 +12,7 @@ use serde_json::Value;
 
 use support::{Fault, serve};
 
-/// A short run against `fault` with more arguments; its exit code and report.
+/// Performs a short run against `fault` with extra arguments. Returns the exit code and JSON report.
 fn run(fault: Fault, more: &str) -> (i32, Value) {
     let target = format!("http://{}", serve(fault));
     let output = loadtest(&format!(
@@ -38,7 +38,7 @@ fn failed(json: &Value) -> Vec<&str> {
     checks.iter().filter(|check| check["passed"] == false).map(|check| check["expectation"].as_str().unwrap()).collect()
 }
 
-/// A busy machine may make a good run late, never wrong.
+/// Asserts that no expectation failed. On a busy machine the run may still be invalid (exit code 98).
 fn assert_good(code: i32, json: &Value) {
     assert_eq!(failed(json), [] as [&str; 0], "{json:#}");
     assert!(code == 0 || code == 98, "exit code {code}");
@@ -182,7 +182,7 @@ fn a_search_finds_the_rate_that_a_server_takes_and_says_why_not_more() {
         "find broadcast --target {target} --members 2 --rate 5 --each 1s --slo deliver.p99<10s --within 1.3 --json -"
     )));
     let found = &json["found"];
-    // Forty a second fit; on a busy machine messages bunch up, and then fewer do.
+    // The server accepts 40 messages per second, or fewer if a busy machine sends them in bursts.
     let rate = found["rate"].as_f64().unwrap();
     assert!(code == 0 && (5.0..=48.0).contains(&rate), "exit code {code}: {found:#}");
     assert!(found["failed"][0].as_str().unwrap().starts_with("refused==0"), "{found:#}");
@@ -281,7 +281,7 @@ fn a_server_that_refuses_everybody_is_exit_code_three() {
     let output = loadtest(&format!("run broadcast --target {target} --members 2 --duration 1s"));
     assert_eq!(output.status.code(), Some(3));
     let said = String::from_utf8_lossy(&output.stderr).into_owned();
-    assert!(said.contains("nobody could connect") && said.contains("503"), "{said}");
+    assert!(said.contains("no client could connect") && said.contains("503"), "{said}");
 }
 
 #[test]
@@ -296,7 +296,7 @@ fn a_command_line_that_makes_no_sense_is_exit_code_two() {
     }
 }
 
-/// Starts a run of `plan`, interrupts it after two seconds (time for what it is meant to interrupt), and waits for it.
+/// Starts a run of `plan`, sends SIGINT after two seconds, and returns the exit code and JSON report.
 fn interrupted(plan: &str) -> (i32, Value) {
     let target = format!("http://{}", serve(Fault::None));
     let child = Command::new(env!("CARGO_BIN_EXE_loadtest"))

@@ -1,5 +1,5 @@
-//! Which events a server understands: Starling's `room:*`, two application events of any Socket.IO server, or no events but
-//! the lines of a nats server.
+//! Server-specific ways to join and publish: Starling's `room:*` events, application events of any Socket.IO server, or
+//! NATS commands.
 
 use serde::de::IgnoredAny;
 use serde::{Deserialize, Serialize};
@@ -13,9 +13,9 @@ const EVENT: &str = "m";
 pub(crate) enum Dialect {
     /// `room:join {room}` and `room:publish {room, event, args}`, both acked with `{ok, …}`.
     Room,
-    /// The same with `volatile: true`: what is published has no place and no order.
+    /// Like `Room`, with `volatile: true`: messages have no offset and no guaranteed order.
     Volatile,
-    /// As `Room`, but a publish asks for no answer, as those to other servers do not. One that is refused counts as lost.
+    /// Like `Room`, but publishes request no ack, as with other servers. A refused message counts as lost.
     Unacked,
     /// `JOIN(room)`, acked with anything, and `PUBLISH(room, payload)`, not acked.
     Emit {
@@ -24,35 +24,35 @@ pub(crate) enum Dialect {
         /// Name of the event that publishes.
         publish: String,
     },
-    /// `SUB` and `PUB`. It answers neither, but whoever sends a `PING` behind knows that it was heard; a `PUB` is not acked.
+    /// NATS `SUB` and `PUB`. Neither is acked, so a `PING` follows `SUB`, and its `PONG` confirms the subscription.
     Nats,
 }
 
-/// What a member asks for when it joins.
+/// The parameters of a join request.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Wish<'a> {
-    /// The room.
+    /// The room name.
     pub(crate) room: &'a str,
-    /// The newest items of its history, so many; only Starling has them.
+    /// The number of recent history items to request (Starling only).
     pub(crate) history: u32,
-    /// To be listed, and to be told who comes and goes; only Starling does.
+    /// Whether to join with presence (Starling only).
     pub(crate) presence: bool,
 }
 
-/// What the server made of a request.
+/// A parsed ack.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(crate) struct Answer {
-    /// Why not, if not.
+    /// The error code, if the request was refused.
     pub(crate) refusal: Option<String>,
-    /// Lineage of the room.
+    /// The room's epoch.
     pub(crate) epoch: Option<String>,
-    /// Position of the message.
+    /// The message's offset.
     pub(crate) offset: Option<u64>,
-    /// How many history items came along.
+    /// The number of history items in the ack.
     pub(crate) history: u32,
 }
 
-/// The packet of a publish around its id and payload.
+/// The fixed parts of a publish packet, which surround its ack id and payload.
 #[derive(Clone, Debug)]
 pub(crate) struct PublishTemplate {
     /// The packet's type and the namespace.
@@ -61,9 +61,9 @@ pub(crate) struct PublishTemplate {
     pub(crate) middle: Vec<u8>,
     /// Everything after the payload.
     pub(crate) tail: Vec<u8>,
-    /// Whether an answer will come, so that the id belongs in there.
+    /// Whether the publish is acked, so that the packet needs an ack id.
     pub(crate) answered: bool,
-    /// Whether the payload is no part of the packet but its attachment.
+    /// Whether the payload is sent as a binary attachment.
     pub(crate) binary: bool,
 }
 
@@ -78,7 +78,7 @@ struct Body {
 }
 
 impl Dialect {
-    /// Whether only Starling speaks it.
+    /// Whether the dialect is specific to Starling.
     pub(crate) fn is_ours(&self) -> bool {
         match self {
             Dialect::Room | Dialect::Volatile | Dialect::Unacked => true,
@@ -86,14 +86,14 @@ impl Dialect {
         }
     }
 
-    /// Explains that the server acknowledges no join.
+    /// The error message for a server that never acks a join.
     pub(crate) fn unanswered_join(&self) -> String {
         let event = match self {
             Dialect::Room | Dialect::Volatile | Dialect::Unacked => "room:join",
             Dialect::Emit { join, .. } => join,
             Dialect::Nats => "SUB",
         };
-        format!("`{event}` is not answered; name the server's own events with --dialect emit:JOIN,PUBLISH")
+        format!("the server does not ack `{event}`; name the server's own events with --dialect emit:JOIN,PUBLISH")
     }
 
     /// The packet that connects to `namespace`.
@@ -109,7 +109,7 @@ impl Dialect {
         }
     }
 
-    /// The packet that joins `room`, to be answered under `id`.
+    /// The packet that joins a room, with ack id `id`.
     pub(super) fn join_packet(&self, namespace: &str, id: u64, wish: &Wish<'_>) -> Vec<u8> {
         let args = match self {
             Dialect::Room | Dialect::Volatile | Dialect::Unacked => {
@@ -128,8 +128,8 @@ impl Dialect {
         format!("42{}{id}{args}", prefix(namespace)).into_bytes()
     }
 
-    /// What to send to publish to `room`. The payload has so many `bytes` and must need no JSON escapes; a `binary` one follows
-    /// as an attachment.
+    /// Builds the template for publishing to `room`. The payload is `bytes` long and must need no JSON escapes; a
+    /// `binary` payload follows as an attachment.
     pub(crate) fn publish_template(&self, namespace: &str, room: &str, bytes: usize, binary: bool) -> PublishTemplate {
         const HOLE: &str = "\u{0}";
         let payload = if binary { json!({"_placeholder": true, "num": 0}) } else { json!(HOLE) };
@@ -143,12 +143,12 @@ impl Dialect {
             Dialect::Emit { publish, .. } => json!([publish, room, payload]),
             Dialect::Nats => {
                 let head = format!("PUB {room} {bytes}\r\n").into_bytes();
-                // Bytes and text are the same to it.
+                // NATS does not distinguish binary from text.
                 return PublishTemplate { head, middle: Vec::new(), tail: Vec::new(), answered: false, binary: false };
             }
         };
         let text = args.to_string();
-        // The encoder writes the hole as an escape, which no name can contain unescaped.
+        // The encoder writes the placeholder as `\u0000`; split the packet there.
         let (middle, tail) = text.split_once("\\u0000").unwrap_or((&text, ""));
         PublishTemplate {
             head: format!("4{}{}", if binary { "51-" } else { "2" }, prefix(namespace)).into_bytes(),
@@ -159,7 +159,7 @@ impl Dialect {
         }
     }
 
-    /// Reads the array of an answer. Of others than Starling any answer is a yes.
+    /// Parses the JSON array of an ack. For servers other than Starling, any ack means success.
     pub(crate) fn answer(&self, body: &[u8]) -> Answer {
         match self {
             Dialect::Emit { .. } | Dialect::Nats => Answer::default(),
@@ -192,9 +192,9 @@ impl std::str::FromStr for Dialect {
             Some((join, publish)) if !join.is_empty() && !publish.is_empty() => {
                 Ok(Dialect::Emit { join: join.to_owned(), publish: publish.to_owned() })
             }
-            Some(_) | None => {
-                Err(format!("`{text}` is none of `room`, `volatile`, `unacked`, `emit:JOIN,PUBLISH` and `nats`"))
-            }
+            Some(_) | None => Err(format!(
+                "unknown dialect `{text}`; expected `room`, `volatile`, `unacked`, `emit:JOIN,PUBLISH` or `nats`"
+            )),
         }
     }
 }
@@ -211,7 +211,7 @@ impl std::fmt::Display for Dialect {
     }
 }
 
-/// What stands between the packet type and the rest: nothing for the main namespace.
+/// The namespace prefix of a packet; empty for the main namespace.
 fn prefix(namespace: &str) -> String {
     if namespace == "/" { String::new() } else { format!("{namespace},") }
 }

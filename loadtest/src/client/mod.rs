@@ -1,10 +1,10 @@
-//! A lean Socket.IO client as a value: bytes in, events and bytes out.
+//! A minimal sans-I/O Socket.IO client: bytes in, events and bytes out.
 //!
-//! It parses only what a load test needs and keeps no buffer while nothing is in flight, so that one process can hold as
-//! many of them as it may hold sockets. No socket, clock or randomness in here: the worker reads and writes for it.
+//! It parses only what a load test needs and holds no buffer while idle, so one process can run as many clients as it
+//! can open sockets. The worker does all I/O and timekeeping.
 //!
-//! - `handle_bytes` reports every event of the bytes it was given, in order, and keeps only an unfinished rest.
-//! - After an error the client is over; the worker closes its sockets.
+//! - `handle_bytes` reports every complete event in order, and buffers only a trailing incomplete one.
+//! - After an error the client is unusable, and the worker closes its sockets.
 
 mod dialect;
 mod msgpack;
@@ -30,16 +30,16 @@ use websocket::WebSocket;
 
 /// Where the server listens for Engine.IO.
 const PATH: &str = "/socket.io/?EIO=4";
-/// An HTTP answer whose head is longer than this is not one.
+/// Maximum size of an HTTP response head.
 const HTTP_HEAD_MAX: usize = 16 * 1024;
 
-/// How packets travel.
+/// An Engine.IO transport.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub(crate) enum Transport {
     /// One connection per client.
     WebSocket,
-    /// Long-polling first and then a WebSocket, as the official client does unless told otherwise.
+    /// Long-polling, then an upgrade to WebSocket, which is the official client's default.
     Upgrade,
     /// Two HTTP connections per client: one to wait for packets, one to send them.
     Polling,
@@ -48,7 +48,7 @@ pub(crate) enum Transport {
 impl Transport {
     const ALL: [Transport; 3] = [Transport::WebSocket, Transport::Upgrade, Transport::Polling];
 
-    /// The name that people write.
+    /// The name used on the command line and in scenario files.
     pub(crate) fn name(self) -> &'static str {
         match self {
             Transport::WebSocket => "websocket",
@@ -62,7 +62,7 @@ impl Transport {
         Transport::ALL.into_iter().find(|transport| transport.name().eq_ignore_ascii_case(name))
     }
 
-    /// Sockets that a client takes at most.
+    /// The maximum number of TCP connections that one client uses.
     pub(crate) fn sockets(self) -> u32 {
         match self {
             Transport::WebSocket => 1,
@@ -84,12 +84,12 @@ pub(crate) enum Channel {
 }
 
 impl Channel {
-    /// How many there are.
+    /// The number of channels.
     pub(crate) const COUNT: usize = 3;
-    /// All, in the order of their index.
+    /// All channels, ordered by index.
     pub(crate) const ALL: [Channel; Channel::COUNT] = [Channel::Main, Channel::Post, Channel::Upgrade];
 
-    /// From 0.
+    /// The channel's position in [`Channel::ALL`].
     pub(crate) fn index(self) -> usize {
         match self {
             Channel::Main => 0,
@@ -99,43 +99,43 @@ impl Channel {
     }
 }
 
-/// What the server said.
+/// An event decoded from the server's bytes.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) enum Event<'a> {
-    /// The namespace is connected; a member's join request is on its way.
+    /// The namespace is connected. A member then sends its join request, unless its session was recovered.
     Connected {
-        /// This is the session that the client came back for: it is in its room, and what it missed follows.
+        /// The previous session was recovered: the client is in its room, and missed messages follow.
         recovered: bool,
     },
     /// The member is in its room.
     Joined {
-        /// How many history items came with the answer.
+        /// The number of history items in the join ack.
         history: u32,
     },
     /// An event packet, from its type digit on.
     Message(&'a [u8]),
-    /// An answer to a publish.
+    /// The ack of a publish.
     Answer {
-        /// The id the publish had.
+        /// The ack id.
         id: u64,
-        /// The JSON array of the answer.
+        /// The JSON array of the ack.
         body: &'a [u8],
     },
 }
 
-/// Why a client is over.
+/// An error that ends a client's connection.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum ClientError {
-    /// The HTTP answer is not what was asked for.
+    /// An unexpected HTTP response, or a socket error.
     #[error("http: {0}")]
     Http(String),
     /// The WebSocket stream is broken.
     #[error("websocket: {0}")]
     Frame(#[from] FrameError),
-    /// A packet that is none.
+    /// A malformed or unexpected packet.
     #[error("bad packet from the server")]
     Packet,
-    /// The namespace or the room said no.
+    /// The server refused the namespace connection or the join.
     #[error("refused: {0}")]
     Refused(String),
     /// The server ended the session.
@@ -159,7 +159,8 @@ enum Wire {
 }
 
 impl Client {
-    /// A client that follows `script`, and comes back to the session of `ticket` if the server lets it; its first request is ready to be written on the main channel.
+    /// Creates a client that follows `script`, and tries to recover the session of `recovery` if given. Its first
+    /// request is ready to be written on the main channel.
     pub(crate) fn new(transport: Transport, script: Rc<Script>, ticket: Option<Box<Ticket>>) -> Client {
         let wire = match transport {
             _ if script.is_for_nats() => Wire::Nats(Nats::default()),
@@ -170,7 +171,7 @@ impl Client {
         Client { session: Session::new(script, ticket), wire }
     }
 
-    /// What it takes to come back to this session; nothing where the server lets nobody.
+    /// Takes the state needed to recover this session; `None` if the server does not offer recovery.
     pub(crate) fn take_ticket(&mut self) -> Option<Box<Ticket>> {
         self.session.take_ticket()
     }
@@ -193,7 +194,7 @@ impl Client {
         }
     }
 
-    /// Whether the end of the stream on `channel` is harmless: an idle HTTP connection that can be opened again.
+    /// Handles end of stream on `channel`. This is an error unless it is an idle HTTP connection that can be reopened.
     pub(crate) fn handle_end(&mut self, channel: Channel) -> Result<(), ClientError> {
         match &mut self.wire {
             Wire::WebSocket(_) | Wire::Nats(_) => Err(ClientError::Closed),
@@ -202,7 +203,7 @@ impl Client {
         }
     }
 
-    /// Whether nothing will be said on `channel` any more, so that it can be closed.
+    /// Whether `channel` is no longer needed and can be closed.
     pub(crate) fn is_done_with(&self, channel: Channel) -> bool {
         match &self.wire {
             Wire::WebSocket(_) | Wire::Polling(_) | Wire::Nats(_) => false,
@@ -213,7 +214,7 @@ impl Client {
     /// Sends one packet, the concatenation of `parts`, and its attachment.
     ///
     /// # Errors
-    /// It is no packet; nothing was sent.
+    /// The packet cannot be encoded; nothing was sent.
     pub(crate) fn send(&mut self, parts: &[&[u8]], attachment: Option<&[u8]>) -> Result<(), ClientError> {
         let Client { session, wire } = self;
         match wire {
@@ -224,12 +225,12 @@ impl Client {
         }
     }
 
-    /// Asks for the room again, if the answer to the first request is still missing. Says whether it did.
+    /// Resends the join request if its ack is still missing. Returns whether it was resent.
     pub(crate) fn join_again(&mut self) -> bool {
         self.session.join_again().is_some_and(|join| self.send(&[&join], None).is_ok())
     }
 
-    /// The channels that this client may have something to say on.
+    /// The channels on which this client may have output.
     pub(crate) fn channels(&self) -> &'static [Channel] {
         match &self.wire {
             Wire::WebSocket(_) | Wire::Nats(_) => &[Channel::Main],
@@ -238,7 +239,7 @@ impl Client {
         }
     }
 
-    /// Bytes to write on `channel`; what was written is to be drained.
+    /// The output buffer of `channel`. The caller removes the bytes that it writes.
     pub(crate) fn output(&mut self, channel: Channel) -> &mut Vec<u8> {
         match &mut self.wire {
             Wire::WebSocket(websocket) => websocket.output(),
@@ -249,7 +250,7 @@ impl Client {
     }
 }
 
-/// Reads what was kept and what has come; `read` says how much of it was whole. What has to be kept now.
+/// Passes the buffered `rest` and the new `bytes` to `read`, which returns how many it consumed. Returns the remainder.
 fn read_whole(
     mut rest: Vec<u8>,
     bytes: &[u8],
@@ -261,7 +262,7 @@ fn read_whole(
     }
     rest.extend_from_slice(bytes);
     let used = read(&rest)?;
-    // A finished buffer is freed and not kept.
+    // Free an empty buffer, so that idle clients hold no memory.
     if used == rest.len() {
         return Ok(Vec::new());
     }

@@ -1,6 +1,7 @@
-//! Packets of a client with `socket.io-msgpack-parser`, to and from the text in which its session thinks.
+//! Converts between `socket.io-msgpack-parser` packets and the text packets that a session works with.
 //!
-//! Invariant: deliveries are not taken apart: their marker is found in any bytes, and the generator must be faster than the server.
+//! Deliveries are normally not decoded: their marker can be found in raw bytes, and the generator must be faster than
+//! the server.
 
 use bytes::Bytes;
 use bytestring::ByteString;
@@ -9,12 +10,12 @@ use protocol::socketio::{Decoder, DecoderLimits, Encoded, Packet, Parser};
 
 use super::ClientError;
 
-/// Whether this begins as an event does, with the type as the first field of a small map. Of others [`unpack`] tells.
+/// Whether `packed` is a small map whose first field marks it as an event. Other packets need [`unpack`].
 pub(super) fn is_event(packed: &[u8]) -> bool {
     matches!(packed, [0x80..=0x8f, 0xa4, b't', b'y', b'p', b'e', 2, ..])
 }
 
-/// The binary message for a Socket.IO packet, the concatenation of `parts` from its type digit on, and its attachment.
+/// Encodes a text packet (the concatenation of `parts`) and its attachment as one msgpack message.
 pub(super) fn pack(parts: &[&[u8]], attachment: Option<&[u8]>) -> Result<Bytes, ClientError> {
     let text = ByteString::try_from(Bytes::from(parts.concat()).slice(1..)).map_err(|_| ClientError::Packet)?;
     let attachment = attachment.map(|bytes| Message::Binary(Bytes::copy_from_slice(bytes)));
@@ -24,7 +25,7 @@ pub(super) fn pack(parts: &[&[u8]], attachment: Option<&[u8]>) -> Result<Bytes, 
     }
 }
 
-/// The packet of a binary message as a client of JSON gets it: text from its type digit on, and attachments.
+/// Decodes a msgpack message into the equivalent text packet and its attachments.
 pub(super) fn unpack(packed: &[u8]) -> Result<(Vec<u8>, Vec<Bytes>), ClientError> {
     match decode(Parser::MsgPack, [Message::Binary(Bytes::copy_from_slice(packed))])?.encode() {
         Encoded { head: Message::Text(text), attachments } => Ok(([&b"4"[..], text.as_bytes()].concat(), attachments)),

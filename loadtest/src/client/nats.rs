@@ -1,20 +1,19 @@
-//! The protocol of nats servers: lines over plain TCP, the payload of a message behind its line.
+//! The NATS client protocol: text lines over TCP, with each payload following its `MSG` line.
 //!
-//! A nats server knows subjects where others know rooms. What it says is handed to the session as what a Socket.IO server
-//! would have said at that point, so that one script serves both: its greeting as the open packet, and the PONG behind each
-//! request (see `Dialect`) as the answer to it.
+//! Subjects stand in for rooms. Server lines are translated to Socket.IO packets, so that the same session logic serves
+//! both protocols: the first `INFO` becomes the open packet, and the `PONG` after each request becomes its reply.
 
 use super::session::{Outbox, Session};
 use super::{ClientError, Event, read_whole};
 
 /// The end of a line, and of a payload.
 const END: &[u8] = b"\r\n";
-/// A line longer than this is none; the greeting is the longest.
+/// Maximum line length; `INFO` is the longest line in practice.
 const LINE_MAX: usize = 16 * 1024;
-/// Servers refuse payloads of more than 1 MB unless told otherwise.
+/// Maximum payload size, well above the server's default limit of 1 MB.
 const PAYLOAD_MAX: usize = 64 << 20;
 
-/// One connection to a nats server.
+/// One connection to a NATS server.
 #[derive(Debug, Default)]
 pub(super) struct Nats {
     stage: Stage,
@@ -23,13 +22,13 @@ pub(super) struct Nats {
     out: Vec<u8>,
 }
 
-/// What the server has said.
+/// Progress of the connection handshake.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 enum Stage {
     #[default]
     Nothing,
     Greeting,
-    /// It answered the first request, which connects; the next one joins.
+    /// The server confirmed `CONNECT`; the next `PONG` confirms the subscription.
     Welcome,
 }
 
@@ -38,7 +37,7 @@ impl Nats {
         &mut self.out
     }
 
-    /// Bytes and text are the same to it.
+    /// The output buffer. NATS does not distinguish binary from text.
     pub(super) fn outbox(&mut self) -> Outbox<'_> {
         Outbox { out: &mut self.out, put: put_line, put_binary: |out, bytes| put_line(out, &[bytes]) }
     }
@@ -54,7 +53,7 @@ impl Nats {
         Ok(())
     }
 
-    /// Reads everything that is whole; the number of bytes that took.
+    /// Handles all complete lines and payloads. Returns the number of bytes consumed.
     fn read(
         &mut self,
         bytes: &[u8],
@@ -89,7 +88,7 @@ impl Nats {
         let word = line.split(|byte| *byte == b' ').next().unwrap_or_default();
         let (stage, packet): (_, &[u8]) = match (word, self.stage) {
             (b"INFO", Stage::Nothing) => (Stage::Greeting, b"0"),
-            // News of its cluster.
+            // Later `INFO` lines are cluster updates.
             (b"INFO", Stage::Greeting | Stage::Welcome) => return Ok(()),
             (b"PONG", Stage::Greeting) => (Stage::Welcome, b"40"),
             (b"PONG", Stage::Welcome) => (Stage::Welcome, b"430[]"),
@@ -109,7 +108,7 @@ fn put_line(out: &mut Vec<u8>, parts: &[&[u8]]) {
     parts.iter().chain([&END]).for_each(|part| out.extend_from_slice(part));
 }
 
-/// The last word of a message's line.
+/// Parses the payload length, which is the last field of a `MSG` line.
 fn payload_length(head: &[u8]) -> Option<usize> {
     let digits = head.rsplit(|byte| *byte == b' ').next()?;
     std::str::from_utf8(digits).ok()?.parse().ok().filter(|length| *length <= PAYLOAD_MAX)

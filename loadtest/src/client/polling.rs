@@ -1,7 +1,7 @@
-//! The long-polling transport: one connection always waits with a GET, the other posts, one body at a time.
+//! The long-polling transport: one connection always has a GET pending, and the other sends one POST at a time.
 //!
-//! Packets to send are joined in one body while a POST is under way, as the official client does. Only answers with a
-//! `Content-Length` are understood; that is what a server of whole bodies sends.
+//! While a POST is in flight, outgoing packets are batched into the next body, as in the official client. Only
+//! responses with a `Content-Length` are supported.
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
@@ -11,7 +11,7 @@ use serde::Deserialize;
 use super::session::{Outbox, Session};
 use super::{Channel, ClientError, Event, HTTP_HEAD_MAX, PATH};
 
-/// Stands between the packets of one body.
+/// Separates the packets in a body.
 const SEPARATOR: u8 = 0x1E;
 /// A body longer than this is refused.
 const BODY_MAX: usize = 16 << 20;
@@ -24,7 +24,7 @@ pub(super) struct Polling {
     poll: Exchange,
     post: Exchange,
     posting: bool,
-    /// A GET waits for its answer.
+    /// A GET is in flight.
     asking: bool,
     /// No further request is made.
     paused: bool,
@@ -32,7 +32,7 @@ pub(super) struct Polling {
     pending: Vec<u8>,
 }
 
-/// One connection: bytes to write, bytes of an unfinished answer.
+/// One HTTP connection: its output buffer and a partial response.
 #[derive(Debug, Default)]
 struct Exchange {
     out: Vec<u8>,
@@ -68,7 +68,7 @@ impl Polling {
         }
     }
 
-    /// The next body; what is put there leaves with [`Polling::tell`].
+    /// The buffer for the next POST body, which [`Polling::flush`] sends.
     pub(super) fn outbox(&mut self) -> Outbox<'_> {
         Outbox { out: &mut self.pending, put: put_packet, put_binary }
     }
@@ -130,22 +130,22 @@ impl Polling {
         Ok(())
     }
 
-    /// The session, once the server has opened it.
+    /// The Engine.IO session id, once the server has opened the session.
     pub(super) fn sid(&self) -> Option<&str> {
         self.sid.as_deref()
     }
 
-    /// Makes no further request; what is to be said is kept.
+    /// Stops making requests. Outgoing packets stay buffered.
     pub(super) fn pause(&mut self) {
         self.paused = true;
     }
 
-    /// Whether it is paused and no request is under way.
+    /// Whether polling is paused and no request is in flight.
     pub(super) fn is_quiet(&self) -> bool {
         self.paused && !self.asking && !self.posting
     }
 
-    /// Gives the packets that were kept to another transport.
+    /// Moves the buffered outgoing packets to another transport.
     pub(super) fn hand_over(&mut self, outbox: Outbox<'_>) {
         let Outbox { out, put, put_binary } = outbox;
         for packet in std::mem::take(&mut self.pending).split(|byte| *byte == SEPARATOR) {
@@ -157,7 +157,7 @@ impl Polling {
         }
     }
 
-    /// Writes the next GET, unless it is paused.
+    /// Writes the next GET, unless polling is paused.
     fn ask(&mut self) {
         let Polling { host, sid, poll, paused: false, asking, .. } = self else { return };
         *asking = true;
@@ -166,7 +166,7 @@ impl Polling {
         poll.out.extend_from_slice(request.as_bytes());
     }
 
-    /// Writes a POST with everything pending, unless one is under way.
+    /// Writes a POST with all pending packets, unless one is in flight.
     pub(super) fn tell(&mut self) {
         let Polling { host, sid: Some(sid), post, posting: false, paused: false, pending, .. } = self else { return };
         if pending.is_empty() {
@@ -184,20 +184,21 @@ impl Polling {
 }
 
 impl Exchange {
-    /// Takes bytes of an answer; its body, once it is whole.
+    /// Buffers response bytes, and returns the body once it is complete.
     fn answer(&mut self, bytes: &[u8]) -> Result<Option<Vec<u8>>, ClientError> {
         self.rest.extend_from_slice(bytes);
         let Some(end) = memmem::find(&self.rest, b"\r\n\r\n") else {
             return match self.rest.len() > HTTP_HEAD_MAX {
-                true => Err(ClientError::Http("endless answer".to_owned())),
+                true => Err(ClientError::Http("response head too large".to_owned())),
                 false => Ok(None),
             };
         };
         let head = String::from_utf8_lossy(&self.rest[..end]).into_owned();
         let start = end + 4;
-        let length = content_length(&head).ok_or_else(|| ClientError::Http("answer without a length".to_owned()))?;
+        let length =
+            content_length(&head).ok_or_else(|| ClientError::Http("response without Content-Length".to_owned()))?;
         if length > BODY_MAX {
-            return Err(ClientError::Http("answer too large".to_owned()));
+            return Err(ClientError::Http("response body too large".to_owned()));
         }
         if self.rest.len() < start + length {
             return Ok(None);

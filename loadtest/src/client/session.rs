@@ -1,6 +1,6 @@
-//! The Socket.IO half of a client: connect, join, receive; the same over every transport.
+//! The transport-independent Socket.IO layer of a client: connect, join and receive.
 //!
-//! Packets here are Engine.IO packets as text, from the type digit on (`2`, `40`, `42["m","…"]`).
+//! Packets here are Engine.IO text packets, starting at the type digit (`2`, `40`, `42["m","…"]`).
 
 use std::rc::Rc;
 
@@ -9,10 +9,10 @@ use serde::Deserialize;
 use super::{ClientError, Event, msgpack};
 use crate::client::dialect::{Dialect, Wish};
 
-/// The ack id of a join. A member publishes nothing, so no publish can have the same.
+/// The ack id of a join. Members never publish, so it cannot collide with the id of a publish.
 const JOIN_ID: u64 = 0;
 
-/// What a client does once it is connected; shared by all that do the same.
+/// The connect and join packets of a client, shared by all clients with the same server and room.
 #[derive(Debug)]
 pub(crate) struct Script {
     host: String,
@@ -23,13 +23,13 @@ pub(crate) struct Script {
 }
 
 impl Script {
-    /// A member: joins a room of `namespace`, with that wish.
+    /// The script of a member: connects to `namespace` and joins a room.
     pub(crate) fn member(host: &str, dialect: &Dialect, namespace: &str, wish: &Wish<'_>) -> Script {
         let join = dialect.join_packet(namespace, JOIN_ID, wish);
         Script { join: Some(join.into()), ..Script::publisher(host, dialect, namespace) }
     }
 
-    /// A publisher: only connects to `namespace`.
+    /// The script of a publisher: only connects to `namespace`.
     pub(crate) fn publisher(host: &str, dialect: &Dialect, namespace: &str) -> Script {
         Script {
             host: host.to_owned(),
@@ -40,18 +40,18 @@ impl Script {
         }
     }
 
-    /// The same, saying this of itself when it connects: a JSON object, or nothing.
+    /// Adds an auth payload to the CONNECT packet. `auth` is a JSON object or empty.
     pub(crate) fn with_auth(mut self, auth: &str) -> Script {
         self.connect.extend_from_slice(auth.as_bytes());
         self
     }
 
-    /// The same with the msgpack parser, or without.
+    /// Selects the msgpack or JSON parser.
     pub(crate) fn with_msgpack(self, msgpack: bool) -> Script {
         Script { msgpack, ..self }
     }
 
-    /// Whether it is for no Socket.IO server.
+    /// Whether the script is for a NATS server.
     pub(super) fn is_for_nats(&self) -> bool {
         self.dialect == Dialect::Nats
     }
@@ -62,16 +62,16 @@ impl Script {
     }
 }
 
-/// With what a client comes back to its session: who it was, and how far it had got.
+/// The private session id and last offset that a client sends for connection state recovery.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Ticket {
     pid: String,
-    /// The last argument of the last event, as it was; empty if there was none.
+    /// The recovery offset of the last event; empty if there was no event.
     offset: Vec<u8>,
 }
 
 impl Ticket {
-    /// Remembers how far the client has got: the last argument, which the server adds to every event.
+    /// Stores the recovery offset, which the server appends to every event as its last argument.
     fn note(&mut self, packet: &[u8]) {
         let last = packet.strip_suffix(b"\"]").and_then(|rest| Some(&rest[memchr::memrchr(b'"', rest)? + 1..]));
         if let Some(last) = last {
@@ -80,7 +80,7 @@ impl Ticket {
         }
     }
 
-    /// The packet that connects, with this shown in it.
+    /// Returns the CONNECT packet with `pid` and `offset` added to its auth payload.
     fn shown_with(&self, connect: &[u8]) -> Vec<u8> {
         let object = connect.strip_suffix(b"}").unwrap_or(connect);
         let comma: &[u8] = if object.ends_with(b"{") { b"" } else { b"," };
@@ -104,7 +104,7 @@ pub(super) struct Session {
     script: Rc<Script>,
     stage: Stage,
     probed: bool,
-    /// Of this connection once it is welcome, before that of the one that it follows.
+    /// Recovery state of the previous session until the CONNECT reply arrives, then of this session.
     ticket: Option<Box<Ticket>>,
 }
 
@@ -116,7 +116,7 @@ enum Stage {
     Ready,
 }
 
-/// A transport's output, and how to append one packet of text, or bytes, to it.
+/// A transport's output buffer, with functions that append a text packet or binary message to it.
 pub(super) struct Outbox<'a> {
     pub(super) out: &'a mut Vec<u8>,
     pub(super) put: fn(&mut Vec<u8>, &[&[u8]]),
@@ -128,25 +128,25 @@ impl Session {
         Session { script, stage: Stage::Opening, probed: false, ticket }
     }
 
-    /// What it takes to come back, if the server lets anybody.
+    /// Takes the state needed to recover this session, if the server offers recovery.
     pub(super) fn take_ticket(&mut self) -> Option<Box<Ticket>> {
         self.ticket.take()
     }
 
-    /// Whether the server has answered the probe of a second transport.
+    /// Whether the server has replied to the upgrade probe.
     pub(super) fn is_probed(&self) -> bool {
         self.probed
     }
 
-    /// The join packet, while its answer is awaited.
+    /// The join packet, if its ack is still missing.
     pub(super) fn join_again(&self) -> Option<Rc<[u8]>> {
         self.script.join.clone().filter(|_| self.stage == Stage::Joining)
     }
 
-    /// Appends a Socket.IO packet, the concatenation of `parts`, and its attachment, as the client's parser writes them.
+    /// Encodes a Socket.IO packet (the concatenation of `parts`) and its attachment into `outbox`.
     ///
     /// # Errors
-    /// It is no packet; nothing was appended.
+    /// The packet cannot be encoded; nothing was appended.
     pub(super) fn send(
         &self,
         outbox: Outbox<'_>,
@@ -163,7 +163,7 @@ impl Session {
         Ok(())
     }
 
-    /// Takes a binary message: a packet in msgpack, or else an attachment, and all that is attached to anything here are payloads.
+    /// Handles a binary message: a msgpack packet, or with the JSON parser an attachment, which is always a payload.
     ///
     /// # Errors
     /// As [`Session::handle_packet`].
@@ -173,7 +173,7 @@ impl Session {
         outbox: Outbox<'_>,
         on_event: &mut impl FnMut(Event<'_>),
     ) -> Result<(), ClientError> {
-        // Who may come back has to read how far it has got.
+        // A recoverable session must decode events to read their recovery offset.
         if !self.script.msgpack || (self.ticket.is_none() && msgpack::is_event(bytes)) {
             on_event(Event::Message(bytes));
             return Ok(());
@@ -184,10 +184,10 @@ impl Session {
         Ok(())
     }
 
-    /// Takes one packet, answers into `outbox` and reports what it means.
+    /// Handles one packet: writes any reply to `outbox` and reports events to `on_event`.
     ///
     /// # Errors
-    /// The server ended the session, refused it, or sent something that is no packet.
+    /// The server ended or refused the session, or sent an invalid packet.
     pub(super) fn handle_packet(
         &mut self,
         packet: &[u8],
@@ -226,16 +226,16 @@ impl Session {
                 return Err(ClientError::Refused(String::from_utf8_lossy(reason).into_owned()));
             }
             [b'1', ..] | [b'4', b'1', ..] => return Err(ClientError::Closed),
-            // A binary header, a noop: nothing that this tool asked for, and nothing wrong.
+            // Binary packet headers and noops need no handling.
             [b'4', b'5' | b'6', ..] | [b'6', ..] => {}
             _ => return Err(ClientError::Packet),
         }
         Ok(())
     }
 
-    /// Keeps what the server gives to come back with; whether this is the session that was asked for.
+    /// Stores the private session id from the CONNECT reply. Returns whether the previous session was recovered.
     fn handle_welcome(&mut self, packet: &[u8]) -> bool {
-        // Who says nothing of itself cannot come back, and thousands say nothing.
+        // A client without an auth payload does not use recovery, so skip parsing the reply.
         if !self.script.connect.ends_with(b"}") {
             return false;
         }
@@ -265,7 +265,7 @@ impl Session {
     }
 }
 
-/// `[/namespace,]id[…]` as the id and the array.
+/// Splits `[/namespace,]id[…]` into the ack id and the array.
 fn split_answer(answer: &[u8]) -> Option<(u64, &[u8])> {
     let answer = match answer.first()? {
         b'/' => &answer[memchr::memchr(b',', answer)? + 1..],

@@ -1,4 +1,4 @@
-//! Clients against hand-made bytes, cut in every place.
+//! Feeds clients scripted server bytes, split at various positions.
 
 use std::rc::Rc;
 
@@ -141,7 +141,7 @@ fn a_polling_member_waits_on_one_connection_and_posts_on_the_other() {
         "{post}"
     );
 
-    // Two packets while the POST is under way leave together with the next one.
+    // Two packets queued during a POST are sent together in the next one.
     let log = feed(&mut client, Channel::Main, &response("40{\"sid\":\"s\"}\u{1e}2"), 7).unwrap();
     assert_eq!(log, ["connected"]);
     assert_eq!(text(&mut client, Channel::Post), "");
@@ -159,7 +159,7 @@ fn a_polling_member_waits_on_one_connection_and_posts_on_the_other() {
 fn a_polling_client_survives_the_end_of_an_idle_post_connection_and_of_nothing_else() {
     let mut client = member(Transport::Polling, "/");
     feed(&mut client, Channel::Main, &response(OPEN), 1000).unwrap();
-    assert!(client.handle_end(Channel::Post).is_err(), "a body is under way");
+    assert!(client.handle_end(Channel::Post).is_err(), "a POST is in flight");
     feed(&mut client, Channel::Post, &response("ok"), 1000).unwrap();
     assert!(client.handle_end(Channel::Post).is_ok());
     assert!(client.handle_end(Channel::Main).is_err());
@@ -192,9 +192,9 @@ fn an_upgrading_member_polls_until_the_probe_is_answered_and_then_only_speaks_we
     feed(&mut client, Channel::Upgrade, UPGRADE, 7).unwrap();
     assert_eq!(written(client.output(Channel::Upgrade)), ["2probe"]);
     feed(&mut client, Channel::Upgrade, &frame("3probe"), 1000).unwrap();
-    assert!(text(&mut client, Channel::Upgrade).is_empty(), "a poll and a post are under way");
+    assert!(text(&mut client, Channel::Upgrade).is_empty(), "a GET and a POST are in flight");
 
-    // The join is kept for the WebSocket, because no further request is made.
+    // Polling is paused, so the join is buffered for the WebSocket.
     let log = feed(&mut client, Channel::Main, &response("40{\"sid\":\"s\"}"), 1000).unwrap();
     assert_eq!((log.len(), client.is_done_with(Channel::Main)), (1, false));
     feed(&mut client, Channel::Post, &response("ok"), 1000).unwrap();
@@ -229,10 +229,10 @@ fn a_client_shows_who_it_was_and_how_far_it_got_and_joins_only_where_it_is_not_r
     assert_eq!(packets, [r#"40{"recovery":true,"pid":"p1","offset":"t2"}"#]);
     assert_eq!(log, ["recovered"]);
     let (mut other, log, packets) = connect(ticket, r#"40{"sid":"s","pid":"p2"}"#);
-    assert_eq!((log.as_slice(), packets.len()), (&["connected".to_owned()][..], 2), "another session joins anew");
+    assert_eq!((log.as_slice(), packets.len()), (&["connected".to_owned()][..], 2), "a new session joins again");
     assert_ne!(other.take_ticket(), None);
     let (mut third, ..) = connect(None, r#"40{"sid":"s"}"#);
-    assert_eq!(third.take_ticket(), None, "this server lets nobody come back");
+    assert_eq!(third.take_ticket(), None, "this server does not offer recovery");
 }
 
 #[test]
@@ -243,7 +243,7 @@ fn a_member_at_a_nats_server_subscribes_and_receives_however_the_bytes_are_cut()
         b"INFO {\"version\":\"2.9\"} \r\nPONG\r\nPING\r\nPONG\r\nMSG r 1 5\r\na\r\nb!\r\nINFO {}\r\nMSG r 1 0\r\n\r\n";
     for size in [1, 2, 7, bytes.len()] {
         let mut client = Client::new(Transport::WebSocket, Rc::clone(&script), None);
-        assert!(client.output(Channel::Main).is_empty(), "the server speaks first");
+        assert!(client.output(Channel::Main).is_empty(), "the server sends first");
         assert_eq!(
             feed(&mut client, Channel::Main, bytes, size).unwrap(),
             ["connected", "joined with 0", "a\r\nb!", ""]

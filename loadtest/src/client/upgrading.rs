@@ -1,34 +1,34 @@
-//! A session that begins with long-polling and goes on over a WebSocket, as the official client's does.
+//! The Engine.IO upgrade from long-polling to WebSocket, as the official client performs it.
 //!
-//! The WebSocket is opened as soon as the session is, and probed; then no further poll is made, and once the last one has
-//! been answered the WebSocket takes over. Nothing is sent or received twice: each packet leaves on one of the two.
+//! The WebSocket is opened and probed as soon as the session opens. Polling then pauses, and the WebSocket takes over
+//! once the last request has completed. Each packet uses exactly one of the two transports.
 
 use super::polling::Polling;
 use super::session::{Outbox, Session};
 use super::websocket::WebSocket;
 use super::{Channel, ClientError, Event};
 
-/// Where the change of transports is.
+/// Progress of the upgrade.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Stage {
-    /// The WebSocket is not there yet.
+    /// The WebSocket is not open yet.
     Polling,
-    /// The probe is on its way.
+    /// Waiting for the reply to the probe.
     Probing,
-    /// The last requests are waited for.
+    /// Waiting for the last polling requests to complete.
     Pausing,
     /// Only the WebSocket is used.
     Done,
 }
 
-/// See the module.
+/// A transport that starts with polling and upgrades to WebSocket.
 #[derive(Debug)]
 pub(super) struct Upgrading {
     host: String,
     polling: Polling,
     websocket: Option<WebSocket>,
     stage: Stage,
-    /// What a transport that is not there has to say.
+    /// An empty buffer, returned as the WebSocket's output until the WebSocket exists.
     nothing: Vec<u8>,
 }
 
@@ -64,7 +64,7 @@ impl Upgrading {
         }
     }
 
-    /// As [`Polling::tell`].
+    /// Sends pending packets over polling; see [`Polling::flush`].
     pub(super) fn tell(&mut self) {
         self.polling.tell();
     }
@@ -93,7 +93,7 @@ impl Upgrading {
         Ok(())
     }
 
-    /// Takes the steps whose time has come.
+    /// Advances the upgrade through every stage whose condition is met.
     fn go_on(&mut self, probed: bool) {
         if self.websocket.is_none() {
             self.websocket = self.polling.sid().map(|sid| WebSocket::taking_over(&self.host, sid));

@@ -6,16 +6,16 @@ use protocol::engine::frame::{Opcode, next_frame, put_masked, put_masked_text};
 use super::session::{Outbox, Session};
 use super::{ClientError, Event, HTTP_HEAD_MAX, PATH, read_whole};
 
-/// Any mask will do: masking protects proxies from browsers' scripts, and here is neither.
+/// A fixed mask is safe: masking protects proxies from browser scripts, and this client runs no scripts.
 const MASK: [u8; 4] = [0x5a, 0xc3, 0x3c, 0xa5];
-/// Any key will do: the answer to it is not checked, because the server is what is measured and not what is doubted.
+/// A fixed `Sec-WebSocket-Key`. The load generator does not verify `Sec-WebSocket-Accept`.
 const KEY: &str = "bG9hZHRlc3Qta2V5LTAwMQ==";
 
 /// One WebSocket connection.
 #[derive(Debug)]
 pub(super) struct WebSocket {
     upgraded: bool,
-    /// Bytes of an unfinished answer or frame; empty nearly always.
+    /// Bytes of an incomplete HTTP response or frame; nearly always empty.
     rest: Vec<u8>,
     out: Vec<u8>,
 }
@@ -26,12 +26,12 @@ impl WebSocket {
         WebSocket::ask(host, "")
     }
 
-    /// The same for a session that polls so far.
+    /// A connection that upgrades the polling session `sid`.
     pub(super) fn taking_over(host: &str, sid: &str) -> WebSocket {
         WebSocket::ask(host, &format!("&sid={sid}"))
     }
 
-    /// Whether the server has agreed to speak WebSocket.
+    /// Whether the server has accepted the HTTP upgrade.
     pub(super) fn is_open(&self) -> bool {
         self.upgraded
     }
@@ -48,7 +48,7 @@ impl WebSocket {
         &mut self.out
     }
 
-    /// Sends a packet as it is.
+    /// Sends a raw Engine.IO text packet.
     pub(super) fn send(&mut self, packet: &[u8]) {
         put_text(&mut self.out, &[packet]);
     }
@@ -68,7 +68,7 @@ impl WebSocket {
         Ok(())
     }
 
-    /// Reads everything that is whole; the number of bytes that took.
+    /// Handles the upgrade response and all complete frames. Returns the number of bytes consumed.
     fn read(
         &mut self,
         bytes: &[u8],
@@ -106,11 +106,11 @@ fn put_binary(out: &mut Vec<u8>, bytes: &[u8]) {
     put_masked(out, Opcode::Binary, &[bytes], MASK);
 }
 
-/// The length of the answer to the upgrade, once it is whole.
+/// The length of the upgrade response, or `None` while it is incomplete.
 fn read_upgrade(bytes: &[u8]) -> Result<Option<usize>, ClientError> {
     let Some(end) = memmem::find(bytes, b"\r\n\r\n") else {
         if bytes.len() > HTTP_HEAD_MAX {
-            return Err(ClientError::Http("endless answer".to_owned()));
+            return Err(ClientError::Http("response head too large".to_owned()));
         }
         return Ok(None);
     };

@@ -1,4 +1,4 @@
-//! Who does the work: what each worker is told, and those on other machines.
+//! Worker setup: connects to remote workers and builds each worker's `Spec`.
 
 use super::RunError;
 use crate::remote::{self, Remote};
@@ -6,10 +6,10 @@ use crate::settings::Settings;
 use crate::view::View;
 use crate::wire::Spec;
 
-/// Connects to the workers on other machines, and says how well their clocks are known.
+/// Connects to the remote workers and shows the uncertainty of each clock offset.
 ///
 /// # Errors
-/// One is not there or has another key.
+/// A worker is unreachable or has a different key.
 pub(super) fn reach(settings: &Settings, view: &mut View) -> Result<Vec<Remote>, RunError> {
     let Some(key_file) = &settings.worker_key_file else { return Ok(Vec::new()) };
     let key = remote::read_key(key_file).map_err(RunError::Remote)?;
@@ -18,14 +18,15 @@ pub(super) fn reach(settings: &Settings, view: &mut View) -> Result<Vec<Remote>,
         let remote = remote::connect(*address, &key).map_err(RunError::Remote)?;
         let error_ms = remote.clock_error_ns as f64 / 1e6;
         view.note(&format!(
-            "worker at {address}: its clock is known to {error_ms:.2} ms, and so is latency to and from it"
+            "worker at {address}: clock offset uncertain by {error_ms:.2} ms, which also applies to latencies \
+             involving it"
         ));
         remotes.push(remote);
     }
     Ok(remotes)
 }
 
-/// What the worker of this number has to know.
+/// The configuration for the worker with this index.
 pub(super) fn spec(settings: &Settings, worker: u32) -> Spec {
     Spec {
         worker,

@@ -1,7 +1,7 @@
-//! The worker processes: starting them, giving orders, hearing notices.
+//! Starts the worker processes, sends them commands and receives their events.
 //!
-//! Workers live in a process group of their own, so that an interrupt at the terminal reaches only the coordinator,
-//! which lets them finish; they end when their stdin does, so none outlives it.
+//! Workers run in their own process group, so that Ctrl-C reaches only the coordinator, which lets them finish. They
+//! exit when their stdin closes, so none outlives the coordinator.
 
 use std::os::unix::process::CommandExt as _;
 use std::process::Stdio;
@@ -17,7 +17,7 @@ use tokio_util::task::TaskTracker;
 use crate::remote::Remote;
 use crate::wire::{Notice, Order, Spec};
 
-/// Notices not yet looked at; a reader waits when it is full, and then so does its worker.
+/// Capacity of the event channel. When it is full, backpressure reaches the workers.
 const NOTICES_MAX: usize = 256;
 /// How long a worker may take to close its connections.
 const END_PATIENCE: Duration = Duration::from_secs(5);
@@ -29,16 +29,16 @@ pub(super) struct Fleet {
 }
 
 struct Worker {
-    /// Kills the process when dropped; one on another machine ends with its connection.
+    /// The local process, killed on drop. `None` for a remote worker, which exits when its connection closes.
     child: Option<Child>,
     orders: Box<dyn AsyncWrite + Send + Unpin>,
 }
 
-/// Something from a worker.
+/// One item read from a worker's stdout.
 #[derive(Debug)]
 enum Heard {
     Notice(Notice),
-    /// Its stdout ended or carried something else.
+    /// The stream ended or contained an invalid line.
     Gone(String),
 }
 
@@ -48,29 +48,29 @@ pub(crate) enum FleetError {
     /// The process could not be started.
     #[error("cannot start a worker: {0}")]
     Start(std::io::Error),
-    /// It does not take orders any more.
+    /// Writing a command to the worker failed.
     #[error("cannot reach worker {worker}: {error}")]
     Order {
-        /// Its number.
+        /// The worker's index.
         worker: usize,
-        /// What happened.
+        /// The write error.
         error: std::io::Error,
     },
-    /// It has ended by itself.
+    /// The worker exited unexpectedly.
     #[error("worker {worker} failed: {reason}")]
     Gone {
-        /// Its number.
+        /// The worker's index.
         worker: usize,
-        /// What it said, if it did.
+        /// The worker's error message, or why its output ended.
         reason: String,
     },
 }
 
 impl Fleet {
-    /// Gives each spec to a worker: those on other machines first, then processes of this one.
+    /// Starts one worker per spec, using the `remotes` first and then local processes.
     ///
     /// # Errors
-    /// A process cannot be started; those that were are gone.
+    /// A worker cannot be started; those already started are stopped.
     pub(super) async fn start(
         specs: Vec<Spec>,
         remotes: Vec<Remote>,
@@ -103,15 +103,15 @@ impl Fleet {
         Ok(fleet)
     }
 
-    /// How many there are.
+    /// The number of workers.
     pub(super) fn size(&self) -> usize {
         self.workers.len()
     }
 
-    /// Gives the same order to all.
+    /// Sends a command to every worker.
     ///
     /// # Errors
-    /// A worker has gone.
+    /// A worker has exited.
     pub(super) async fn order(&mut self, order: &Order) -> Result<(), FleetError> {
         for worker in 0..self.workers.len() {
             self.order_one(worker, order).await?;
@@ -119,26 +119,26 @@ impl Fleet {
         Ok(())
     }
 
-    /// The next thing any worker says. Cancel-safe.
+    /// Receives the next event from any worker. Cancel-safe.
     ///
     /// # Errors
-    /// A worker has gone.
+    /// A worker has exited.
     pub(super) async fn next(&mut self) -> Result<(usize, Notice), FleetError> {
         match self.notices.recv().await {
             Some((worker, Heard::Notice(Notice::Fatal(reason)) | Heard::Gone(reason))) => {
                 Err(FleetError::Gone { worker, reason })
             }
             Some((worker, Heard::Notice(notice))) => Ok((worker, notice)),
-            None => Err(FleetError::Gone { worker: 0, reason: "all have ended".to_owned() }),
+            None => Err(FleetError::Gone { worker: 0, reason: "all workers have exited".to_owned() }),
         }
     }
 
-    /// Lets the workers end and waits for them: whoever waited for this process then knows what all of it used.
+    /// Closes the workers' stdin and waits for them to exit, so that their resource usage counts towards this process.
     pub(super) async fn end(self) {
         let Fleet { workers, notices: _heard_until_the_end } = self;
         let children: Vec<Option<Child>> = workers.into_iter().map(|worker| worker.child).collect();
         for mut child in children.into_iter().flatten() {
-            // One that hangs is killed when it is dropped.
+            // A worker that hangs is killed on drop.
             let _ = timeout(END_PATIENCE, child.wait()).await;
         }
     }
@@ -151,7 +151,7 @@ impl Fleet {
     }
 }
 
-/// Passes a worker's lines on until they end, the fleet is gone, or one makes no sense.
+/// Forwards a worker's events until its output ends, a line is invalid, or the fleet is dropped.
 async fn listen<R: AsyncRead + Unpin>(
     worker: usize,
     mut lines: Lines<BufReader<R>>,
@@ -162,7 +162,7 @@ async fn listen<R: AsyncRead + Unpin>(
             Ok(Some(line)) => {
                 serde_json::from_str(&line).map_or_else(|error| Heard::Gone(error.to_string()), Heard::Notice)
             }
-            Ok(None) => Heard::Gone("it ended".to_owned()),
+            Ok(None) => Heard::Gone("it exited".to_owned()),
             Err(error) => Heard::Gone(error.to_string()),
         };
         let last = matches!(next, Heard::Gone(_));

@@ -1,8 +1,8 @@
-//! Gives the workers their orders: ramps, measurements, settlements; and what an interrupt does to them.
+//! Drives the workers through the ramps and measurements of a run, and collects their results.
 //!
-//! - Every worker is armed before any of them publishes, and all have published before any settles: no message is
-//!   counted against a member that could not have it.
-//! - An interrupt ends publishing, never the accounting: what was measured so far is settled and reported.
+//! - All workers reset their counters before any publishes, and all finish publishing before any counts losses. A
+//!   message is therefore never counted as lost for a member that could not have received it.
+//! - An interrupt stops publishing but not accounting: the partial measurement is completed and reported.
 
 mod enlist;
 mod fleet;
@@ -28,47 +28,47 @@ use crate::wire::{Grown, Notice, Order, Pace, Phase, Published, Settled};
 
 pub(crate) use self::fleet::FleetError;
 
-/// From the last worker being armed to the first message, for the order to reach everyone.
+/// Delay before the first message of a phase, so that the `Go` command reaches all workers in time.
 const LEAD_NS: u64 = 100_000_000;
-/// The live view is drawn and asked for keys this often.
+/// Interval at which the live view is redrawn and polled for keys.
 const FRAME: Duration = Duration::from_millis(200);
-/// How long to wait for clients that come back, before measuring again.
+/// How long to wait for clients to reconnect before the next measurement.
 const RETURN_PATIENCE_NS: u64 = 15_000_000_000;
 
-/// What a run came to.
+/// The results of a run.
 #[derive(Debug)]
 pub(crate) struct Run {
-    /// The measured holds, in order; fewer than planned if a step failed or somebody interrupted.
+    /// The measurements in order; fewer than planned if a step failed or the run was interrupted.
     pub(crate) steps: Vec<Step>,
-    /// Whether somebody did.
+    /// Whether the user interrupted the run.
     pub(crate) interrupted: bool,
     /// Server counters over the whole run.
     pub(crate) metrics: Metrics,
-    /// Second by second.
+    /// The per-second record.
     pub(crate) timeline: Timeline,
 }
 
 /// Why a run has no result.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum RunError {
-    /// Nobody could connect.
-    #[error("nobody could connect: {0}")]
+    /// No client could connect.
+    #[error("no client could connect: {0}")]
     NoConnection(String),
-    /// A process or admin port that was to be watched cannot be.
+    /// A server process or admin port cannot be monitored.
     #[error(transparent)]
     Server(#[from] ServerError),
     /// A worker failed.
     #[error(transparent)]
     Fleet(#[from] FleetError),
-    /// A worker on another machine cannot be had.
+    /// Connecting to a remote worker failed.
     #[error("{0:#}")]
     Remote(anyhow::Error),
 }
 
-/// Follows the plan of `settings` until it is done, a measurement fails that must not, or `interrupt` fires.
+/// Executes the plan until it ends, a step fails with `stops_at_failure` set, or `interrupt` fires.
 ///
 /// # Errors
-/// See [`RunError`]; all workers are gone then.
+/// See [`RunError`]. All workers are stopped on error.
 pub(crate) async fn run(
     settings: &Settings,
     interrupt: CancellationToken,
@@ -81,14 +81,14 @@ pub(crate) async fn run(
         match segment {
             Segment::Ramp { to, over } => {
                 coordinator.ramp(*to, *over).await?;
-                // Once something was measured, an empty room is a finding of the next step and not the end of the report.
+                // After the first measurement, missing members fail the next step instead of discarding the results.
                 if steps.is_empty() {
                     coordinator.demand_somebody()?;
                 }
             }
             Segment::Hold { duration } => {
                 if settings.storm.is_some() {
-                    // Whom the storm before cut off is not to be missed in this measurement.
+                    // Members disconnected by the previous storm must not count as absent in this measurement.
                     coordinator.regather().await?;
                 }
                 let step = coordinator.measure(*duration, settings.pace).await?;
@@ -106,12 +106,12 @@ pub(crate) async fn run(
     Ok(coordinator.finish(steps).await)
 }
 
-/// See the module.
+/// Controls the workers of one run and records its timeline.
 pub(crate) struct Coordinator<'a> {
     settings: &'a Settings,
     fleet: Fleet,
     servers: Servers,
-    /// Before anyone connected.
+    /// Server usage before any client connected.
     idle: Option<Usage>,
     metrics_before: Metrics,
     watch: Watch,
@@ -127,7 +127,7 @@ pub(crate) struct Coordinator<'a> {
     next_run: u32,
 }
 
-/// How many members the plan wants when.
+/// The current ramp, which gives the planned number of members at any time.
 #[derive(Clone, Copy, Debug, Default)]
 struct Ramp {
     from: u32,
@@ -141,17 +141,21 @@ impl Ramp {
         let elapsed = now_ns.saturating_sub(self.start_ns).min(self.over_ns);
         let part = if self.over_ns == 0 { 1.0 } else { elapsed as f64 / self.over_ns as f64 };
         let members = f64::from(self.from) + (f64::from(self.to) - f64::from(self.from)) * part;
-        #[expect(clippy::cast_possible_truncation, clippy::cast_sign_loss, reason = "between two numbers of members")]
+        #[expect(
+            clippy::cast_possible_truncation,
+            clippy::cast_sign_loss,
+            reason = "the value lies between two u32 member counts"
+        )]
         let members = members.round() as u32;
         members
     }
 }
 
 impl<'a> Coordinator<'a> {
-    /// Starts the workers; nobody connects yet.
+    /// Starts the workers and the server sampler. No client connects yet.
     ///
     /// # Errors
-    /// A worker cannot be started, or a server that was to be watched cannot be.
+    /// A worker cannot be started, or a server cannot be monitored.
     pub(crate) async fn start(
         settings: &'a Settings,
         interrupt: CancellationToken,
@@ -192,12 +196,12 @@ impl<'a> Coordinator<'a> {
         })
     }
 
-    /// Whether somebody wants the run to end.
+    /// Whether the user has interrupted the run.
     pub(crate) fn is_interrupted(&self) -> bool {
         self.interrupt.is_cancelled()
     }
 
-    /// Lets members come or go until there are `to`.
+    /// Adds or removes members until there are `to`.
     ///
     /// # Errors
     /// A worker failed.
@@ -212,10 +216,10 @@ impl<'a> Coordinator<'a> {
         Ok(())
     }
 
-    /// Fails if nobody is there who should be.
+    /// Checks that at least one member joined during the last ramp.
     ///
     /// # Errors
-    /// Why nobody is.
+    /// No member joined; the error lists the connection failures.
     pub(crate) fn demand_somebody(&self) -> Result<(), RunError> {
         if self.ramp.to > 0 && self.arrival.joined == 0 && !self.is_interrupted() {
             return Err(RunError::NoConnection(self.arrival.reasons_text()));
@@ -223,7 +227,7 @@ impl<'a> Coordinator<'a> {
         Ok(())
     }
 
-    /// Waits until everybody is back, but not for ever.
+    /// Waits until all members have reconnected, for at most [`RECONNECT_TIMEOUT_NS`].
     ///
     /// # Errors
     /// A worker failed.
@@ -282,9 +286,9 @@ impl<'a> Coordinator<'a> {
         Ok(step)
     }
 
-    /// What all of it came to; the workers end.
+    /// Stops the workers and returns the results of the run.
     pub(crate) async fn finish(self, steps: Vec<Step>) -> Run {
-        // A server that died under load has no metrics any more, and its steps say so already.
+        // A server that died under load has no final metrics; the steps already show the failure.
         let metrics_after = self.servers.metrics().unwrap_or_default();
         let interrupted = self.is_interrupted();
         let metrics = change(&self.metrics_before, &metrics_after);
@@ -296,7 +300,8 @@ impl<'a> Coordinator<'a> {
         self.recorder.mark(MarkKind::Plan, text, clock::now_ns());
     }
 
-    /// One notice of a kind from every worker. Shows progress meanwhile, and passes an interrupt on.
+    /// Waits until every worker has sent an event that `pick` accepts. Meanwhile it shows progress and handles
+    /// interrupts.
     async fn gather<T>(&mut self, pick: impl Fn(Notice) -> Option<T>) -> Result<Vec<T>, RunError> {
         let mut picked: BTreeMap<usize, T> = BTreeMap::new();
         while picked.len() < self.fleet.size() {
@@ -310,7 +315,7 @@ impl<'a> Coordinator<'a> {
         Ok(picked.into_values().collect())
     }
 
-    /// Whatever happens next; `take` gets notices that are no ticks.
+    /// Handles one worker event, timer or interrupt. Events other than ticks are passed to `take`.
     async fn step(&mut self, take: impl FnOnce(usize, Notice)) -> Result<(), RunError> {
         // Every arm is cancel-safe: a channel, timers and a token.
         tokio::select! {
@@ -334,7 +339,7 @@ impl<'a> Coordinator<'a> {
             }
             () = self.interrupt.cancelled(), if !self.halted => {
                 self.halted = true;
-                self.view.note("interrupted: settling what was measured");
+                self.view.note("interrupted: finishing the current measurement");
                 self.fleet.order(&Order::Halt).await?;
             }
         }
@@ -355,7 +360,7 @@ impl<'a> Coordinator<'a> {
     }
 }
 
-/// A number that another run against the same room will not have. Without randomness, the clock has to do.
+/// A random first phase id, so that runs against the same room do not mix. Falls back to the clock.
 fn run_id() -> u32 {
     let mut bytes = [0; 4];
     match getrandom::fill(&mut bytes) {

@@ -1,4 +1,5 @@
-//! Files made of a report's JSON: the page, the series, the table, the percentiles. A report that was written long ago makes the same ones.
+//! Report files derived from the JSON report: HTML, CSV, Markdown and HdrHistogram percentiles. A saved report produces
+//! the same files as the original run.
 
 use std::fmt::Write as _;
 use std::path::{Path, PathBuf};
@@ -8,75 +9,75 @@ use serde_json::Value;
 use super::{count, milliseconds};
 use crate::args::Outputs;
 
-/// The page; its scripts draw what the document holds.
+/// The HTML template. Its scripts render the embedded JSON report.
 const PAGE: &str = include_str!("../../assets/report/page.html");
-/// What stands where in it, before the document itself.
+/// Placeholders in the template, and the assets that replace them before the report is inserted.
 const PARTS: [(&str, &[&str]); 2] = [
     ("/*style*/", &[include_str!("../../assets/report/style.css")]),
     ("/*script*/", &[include_str!("../../assets/report/plot.js"), include_str!("../../assets/report/page.js")]),
 ];
-/// Where the document stands.
+/// The placeholder for the JSON report.
 const PLACE: &str = "/*report*/null";
 
 /// Why a report cannot be read or written.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum FileError {
-    /// The system said no.
+    /// Reading or writing the file failed.
     #[error("{path}: {error}")]
     Io {
         /// The file.
         path: PathBuf,
-        /// What it said.
+        /// The I/O error.
         error: std::io::Error,
     },
-    /// It is something else.
-    #[error("{path} is no report of `loadtest run --json`: {reason}")]
+    /// The file is not a loadtest report.
+    #[error("{path} is not a report of `loadtest run --json`: {reason}")]
     Other {
         /// The file.
         path: PathBuf,
-        /// Why not.
+        /// Why the content was rejected.
         reason: String,
     },
 }
 
-/// A report as it was written, and what it says.
+/// A JSON report, both as text and parsed.
 #[derive(Debug)]
 pub(crate) struct Written {
     text: String,
-    /// The document.
+    /// The parsed document.
     pub(crate) value: Value,
 }
 
 impl Written {
-    /// The report that is in this text.
+    /// Parses a JSON report.
     ///
     /// # Errors
-    /// Why there is none.
+    /// The text is not JSON or was not written by this tool.
     pub(crate) fn parse(text: String) -> Result<Written, String> {
         let value: Value = serde_json::from_str(&text).map_err(|error| error.to_string())?;
         match value["tool"]["name"].as_str() {
             Some(env!("CARGO_PKG_NAME")) => Ok(Written { text, value }),
-            Some(_) | None => Err("it does not say so".to_owned()),
+            Some(_) | None => Err("`tool.name` is not `loadtest`".to_owned()),
         }
     }
 
-    /// The report in a file.
+    /// Reads a JSON report from a file.
     ///
     /// # Errors
-    /// It cannot be read or is none.
+    /// The file cannot be read or is not a report.
     pub(crate) fn read(path: &Path) -> Result<Written, FileError> {
         let text = crate::input::read_text(path).map_err(|error| FileError::Io { path: path.to_owned(), error })?;
         Written::parse(text).map_err(|reason| FileError::Other { path: path.to_owned(), reason })
     }
 }
 
-/// How a report becomes a file.
+/// Renders a report in one file format.
 type Form = fn(&Written) -> String;
 
-/// Writes every file that is wanted; `-` is stdout.
+/// Writes every requested file; `-` is stdout.
 ///
 /// # Errors
-/// One cannot be written; the others are.
+/// A file cannot be written. The other files are still written.
 pub(crate) fn write(report: &Written, outputs: &Outputs) -> Result<(), FileError> {
     let Outputs { json, html, csv, md, hgrm } = outputs;
     let forms: [(&Option<PathBuf>, Form); 5] =
@@ -95,14 +96,14 @@ pub(crate) fn write(report: &Written, outputs: &Outputs) -> Result<(), FileError
     outcome
 }
 
-/// One page that needs nothing else.
+/// Renders a self-contained HTML page.
 fn page(report: &Written) -> String {
     let page = PARTS.iter().fold(PAGE.to_owned(), |page, (place, parts)| page.replacen(place, &parts.concat(), 1));
-    // Inside a script only `<` could end it.
+    // Escape `<`, so that the report cannot close the script element.
     page.replacen(PLACE, &report.text.replace('<', "\\u003c"), 1)
 }
 
-/// One line for every second, servers behind each other.
+/// Renders CSV with one row per second and a group of columns per server.
 fn series(report: &Written) -> String {
     let report = &report.value;
     const OWN: [&str; 11] = [
@@ -198,7 +199,7 @@ mod tests {
     fn the_page_holds_the_report_and_nothing_in_it_can_end_the_script() {
         let page = page(&report());
         assert!(page.contains(r"PASS \u003c/script>") && !page.contains(PLACE));
-        assert!(!page.contains("src=\"http") && !page.contains("href=\"http"), "the page must need nothing else");
+        assert!(!page.contains("src=\"http") && !page.contains("href=\"http"), "the page must be self-contained");
     }
 
     #[test]

@@ -1,4 +1,4 @@
-//! Everything about a run as one JSON document: what pages, tables and comparisons are made from.
+//! The JSON report of a run. The other report files and comparisons are derived from it.
 
 use schemars::JsonSchema;
 use serde::Serialize;
@@ -15,7 +15,7 @@ use crate::timeline::Timeline;
 /// Options of the command line whose values may hold a secret.
 const SECRET_OPTIONS: [&str; 1] = ["--auth"];
 
-/// The document. Fields are added, never renamed.
+/// The report of a run. Fields may be added but are never renamed.
 #[derive(Debug, Serialize, JsonSchema)]
 #[schemars(title = "Report of loadtest")]
 pub(crate) struct Document<'a> {
@@ -23,17 +23,17 @@ pub(crate) struct Document<'a> {
     machine: Machine,
     /// Unix time of the report, in seconds.
     written_at: u64,
-    /// The command that made it, without secrets.
+    /// The command line, with secrets redacted.
     command: Vec<String>,
     parameters: &'a Settings,
     verdict: Verdict,
     /// The verdict in a sentence.
     conclusion: String,
     exit_code: u8,
-    /// What `find` found.
+    /// The result of `find`; null for other commands.
     found: Option<&'a Found>,
     steps: &'a [Step],
-    /// Counters of the servers' `/metrics` by their rise, gauges by their last value.
+    /// The servers' `/metrics`: the increase of each counter and the last value of each gauge.
     server_metrics: &'a Metrics,
     timeline: &'a Timeline,
 }
@@ -45,7 +45,7 @@ struct Tool {
     build: &'static str,
 }
 
-/// Where a run ran: absolute figures mean nothing without it.
+/// The machine that ran the test, which is needed to interpret absolute results.
 #[derive(Debug, Serialize, JsonSchema)]
 pub(crate) struct Machine {
     pub(crate) cores: usize,
@@ -97,7 +97,7 @@ fn without_secrets(arguments: impl Iterator<Item = String>) -> Vec<String> {
     shown.collect()
 }
 
-/// This machine, as far as it tells.
+/// Describes this machine. Values that cannot be read are empty or zero.
 pub(crate) fn machine() -> Machine {
     let field = |path: &str, name: &str| {
         let text = std::fs::read_to_string(path).unwrap_or_default();
@@ -135,6 +135,6 @@ mod tests {
     fn the_schema_in_the_documentation_is_the_one_of_this_build() {
         let path = concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/reference/loadtest.schema.json");
         let written = std::fs::read_to_string(path).unwrap_or_default();
-        assert!(written == schema(), "write it again: loadtest schema > docs/reference/loadtest.schema.json");
+        assert!(written == schema(), "regenerate it: loadtest schema > docs/reference/loadtest.schema.json");
     }
 }

@@ -1,4 +1,4 @@
-//! The verdict of a run and its forms: text for people, JSON for programs, and what is made of the JSON.
+//! The verdict of a run and its reports: text, JSON, and the files derived from the JSON.
 
 mod files;
 mod json;
@@ -14,25 +14,24 @@ use serde::Serialize;
 use crate::coordinator::Run;
 use crate::find::Found;
 
-/// How a run ended; each is an exit code.
+/// The outcome of a run. Each has its own exit code.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, JsonSchema)]
 #[serde(rename_all = "lowercase")]
 pub(crate) enum Verdict {
-    /// Everything expected was found.
+    /// All expectations were met.
     Pass,
     /// An expectation failed.
     Fail,
-    /// The generator measured itself.
+    /// The generator was late or saturated, so the results understate the server.
     Invalid,
-    /// Somebody stopped it.
+    /// The user stopped the run.
     Interrupted,
 }
 
 impl Verdict {
-    /// Judges a run. A message that was lost or came twice is a failure whoever was late; a latency is one only if the
-    /// generator was not.
+    /// Determines the verdict. Correctness failures always count; timing failures count only if the generator kept up.
     pub(crate) fn of(run: &Run, found: Option<&Found>) -> Verdict {
-        // A search is made of rates that hold and rates that do not; finding any that holds is what was asked.
+        // A search includes failing rates by design. It passes if any rate passed.
         if let Some(found) = found {
             return match found.rate {
                 _ if run.interrupted => Verdict::Interrupted,
@@ -56,7 +55,7 @@ impl Verdict {
         }
     }
 
-    /// The exit code it stands for.
+    /// The process exit code for this verdict.
     pub(crate) fn code(self) -> u8 {
         match self {
             Verdict::Pass => 0,
@@ -67,15 +66,15 @@ impl Verdict {
     }
 }
 
-/// Writes all of a text.
+/// Writes `text` and flushes.
 ///
 /// # Errors
-/// Nobody reads it, or the disk is full.
+/// The pipe is closed or the disk is full.
 pub(crate) fn write_all(out: &mut impl std::io::Write, text: &str) -> std::io::Result<()> {
     out.write_all(text.as_bytes()).and_then(|()| out.flush())
 }
 
-/// A number with thousands separated, without decimals.
+/// Formats a number with thousands separators and no decimals.
 pub(crate) fn count(number: f64) -> String {
     let digits = format!("{:.0}", number.abs());
     let mut text = String::new();
@@ -88,7 +87,7 @@ pub(crate) fn count(number: f64) -> String {
     if number < -0.5 { format!("-{text}") } else { text }
 }
 
-/// Milliseconds with as many decimals as they deserve.
+/// Formats milliseconds, with fewer decimals for larger values.
 pub(crate) fn milliseconds(value: f64) -> String {
     match value {
         value if value < 10.0 => format!("{value:.2}"),
@@ -97,7 +96,7 @@ pub(crate) fn milliseconds(value: f64) -> String {
     }
 }
 
-/// Bytes in the unit that makes them short.
+/// Formats a byte count in the largest fitting binary unit.
 pub(crate) fn bytes(value: f64) -> String {
     const UNITS: [&str; 5] = ["B", "KiB", "MiB", "GiB", "TiB"];
     let (mut value, mut unit) = (value, 0);

@@ -1,4 +1,4 @@
-//! The report for people: all parameters first, the verdict last.
+//! The text report and progress lines: parameters first, the verdict last.
 
 use std::fmt::Write as _;
 
@@ -11,23 +11,23 @@ use crate::step::Step;
 use crate::timeline::Second;
 use crate::wire::Pace;
 
-/// What the talk that this project answers reached with one process: between these many connections.
+/// The baseline that the `baseline` preset compares against: 2,500 to 3,500 connections per Socket.IO process.
 const TALK: (u32, u32) = (2500, 3500);
 
-/// What a Starling node calls them.
+/// Starling's counter of connections closed for reading too slowly.
 const SLOW_CLOSED: &str = "starling_slow_consumers_closed_total";
 
-/// The first line: what is run, and where.
+/// The first line of output: the parameters and the machine.
 pub(crate) fn heading(settings: &Settings) -> String {
     let pace = match settings.pace {
         Pace::Open { per_second } => format!("{per_second} msg/s open loop"),
         Pace::Closed { outstanding } => {
-            format!("{outstanding} outstanding per publisher until answered and at every member of its process")
+            format!("{outstanding} outstanding per publisher until acked and delivered to every member of its process")
         }
     };
     let targets: Vec<_> = settings.targets.iter().map(ToString::to_string).collect();
     let machine = machine();
-    let build = if cfg!(debug_assertions) { " (debug build: figures are not representative)" } else { "" };
+    let build = if cfg!(debug_assertions) { " (debug build: results are not representative)" } else { "" };
     let zipf = if settings.zipf > 0.0 { format!(" (zipf {})", settings.zipf) } else { String::new() };
     format!(
         "loadtest {}{build} {}  targets {}  rooms {}{zipf}  publishers {}  {pace}  payload {} B  plan {}  \
@@ -50,7 +50,7 @@ pub(crate) fn heading(settings: &Settings) -> String {
     )
 }
 
-/// What members do beyond joining and reading.
+/// The optional client behavior settings, for the heading.
 fn habits(settings: &Settings) -> String {
     let slow = settings.slow.map(|slow| format!("  slow {slow}"));
     let churn = settings.churn_s.map(|stay| format!("  each stays {stay} s on average"));
@@ -60,7 +60,7 @@ fn habits(settings: &Settings) -> String {
     [msgpack, presence, slow, churn, storm].into_iter().flatten().collect()
 }
 
-/// One line about a second, while the run goes on.
+/// The progress line for one second.
 pub(crate) fn second_line(second: &Second) -> String {
     let latency = |value: Option<f64>| value.map_or_else(|| "-".to_owned(), milliseconds);
     let latency = match second.p50_ms {
@@ -86,12 +86,15 @@ pub(crate) fn second_line(second: &Second) -> String {
     )
 }
 
-/// One line about a step, as soon as it is over.
+/// The summary line for a finished step.
 pub(crate) fn step_line(settings: &Settings, step: &Step) -> String {
     let multiple = match settings.preset.as_str() {
         "baseline" => {
             let (against_most, against_least) = multiple_of_talk(step.members);
-            format!(" = {against_most:.1}-{against_least:.1}x the talk's 2,500-3,500")
+            format!(
+                " = {against_most:.1}-{against_least:.1}x the baseline of 2,500-3,500 connections per Socket.IO \
+                 process"
+            )
         }
         _ => String::new(),
     };
@@ -131,7 +134,7 @@ fn pace(pace: Pace) -> String {
     }
 }
 
-/// How many times the talk's figure `members` are: against its upper and its lower end.
+/// `members` as a multiple of the upper and of the lower end of [`BASELINE_CONNECTIONS`].
 fn multiple_of_talk(members: u32) -> (f64, f64) {
     (f64::from(members) / f64::from(TALK.1), f64::from(members) / f64::from(TALK.0))
 }
@@ -149,7 +152,7 @@ pub(crate) fn report(settings: &Settings, run: &Run, found: Option<&Found>, verd
             let _ = writeln!(out, "{}", step_line(settings, step));
         });
     }
-    // A client that reads slowly learns last that it was cut off: the server still has megabytes on the way to it.
+    // Use the server's counter: a slow reader notices the close only after reading megabytes of buffered data.
     if let Some(closed) = run.metrics.get(SLOW_CLOSED).filter(|closed| **closed > 0.0) {
         let _ = writeln!(out, "the servers closed {} connections that read too slowly", count(*closed));
     }
@@ -224,12 +227,12 @@ fn write_step(out: &mut String, settings: &Settings, step: &Step) -> std::fmt::R
     write_checks(out, step)
 }
 
-/// Who came, went and read slowly, if anybody did.
+/// Writes the lines for churn, reconnects, slow readers and presence, where they apply.
 fn write_moves(out: &mut String, step: &Step) -> std::fmt::Result {
     if step.left + step.struck + step.returned + u64::from(step.away) > 0 {
         writeln!(
             out,
-            "  turnover    left {}  cut off by the storm {}  returned {} ({} to their sessions)  still away {}",
+            "  churn       left {}  dropped by the storm {}  reconnected {} ({} recovered)  still disconnected {}",
             step.left, step.struck, step.returned, step.recovered, step.away
         )?;
     }
@@ -237,13 +240,13 @@ fn write_moves(out: &mut String, step: &Step) -> std::fmt::Result {
         let slow = step.slow;
         writeln!(
             out,
-            "  slow        {} readers  {} messages read  cut off {}",
+            "  slow        {} readers  {} messages read  disconnected {}",
             slow.members, slow.delivered, slow.cut
         )?;
     }
     match step.notices {
         0 => Ok(()),
-        notices => writeln!(out, "  presence    {} notices", count(notices as f64)),
+        notices => writeln!(out, "  presence    {} notifications", count(notices as f64)),
     }
 }
 
@@ -279,13 +282,13 @@ pub(crate) fn conclusion(run: &Run, found: Option<&Found>, verdict: Verdict) -> 
     }
     let failed = run.steps.iter().flat_map(|step| {
         let failed = step.checks.iter().filter(|check| !check.passed);
-        failed.map(|check| format!("{} does not hold at {} members", check.expectation, count(f64::from(step.members))))
+        failed.map(|check| format!("{} failed at {} members", check.expectation, count(f64::from(step.members))))
     });
     let late = || run.steps.iter().filter(|step| !step.generator.invalid.is_empty());
     match verdict {
         Verdict::Pass => {
             let most = run.steps.iter().map(|step| step.members).max().unwrap_or(0);
-            format!("PASS: everything expected held, up to {} members", count(f64::from(most)))
+            format!("PASS: all expectations met, up to {} members", count(f64::from(most)))
         }
         Verdict::Fail => format!("FAIL: {}", failed.collect::<Vec<_>>().join("; ")),
         Verdict::Invalid => {
@@ -294,7 +297,7 @@ pub(crate) fn conclusion(run: &Run, found: Option<&Found>, verdict: Verdict) -> 
                 0 => String::new(),
                 others => format!(" (and {others} more of {} measurements)", run.steps.len()),
             };
-            format!("INVALID: {reasons}{others}; the figures are a lower bound of the server")
+            format!("INVALID: {reasons}{others}; the results are a lower bound of the server's performance")
         }
         Verdict::Interrupted => format!("INTERRUPTED after {} measurements", run.steps.len()),
     }

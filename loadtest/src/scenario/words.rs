@@ -1,4 +1,4 @@
-//! Values of a scenario that have a form of their own, read alike from a file and from the command line.
+//! Scenario values with a custom syntax, parsed the same way from a file and from the command line.
 
 use std::fmt;
 use std::str::FromStr;
@@ -16,7 +16,7 @@ pub(crate) struct Steps {
     pub(crate) ambiguous: bool,
 }
 
-/// A JSON object that clients show when they connect; may hold a secret, so it is shown nowhere.
+/// The JSON auth payload that clients send when they connect. It may contain a secret, so `Debug` omits it.
 #[derive(Clone, PartialEq, Eq)]
 pub(crate) struct Auth(pub(crate) String);
 
@@ -29,7 +29,7 @@ impl FromStr for Steps {
             |part: &str| part.trim().parse().ok().filter(|members| *members > 0 && !part.trim().starts_with('0'));
         let steps: Option<Vec<u32>> = text.split(',').map(number).collect();
         let members = steps.ok_or_else(|| {
-            format!("`{text}` is no number of members, nor several with commas between; use no thousands separators")
+            format!("`{text}` is not a member count or a comma-separated list of counts; use no thousands separators")
         })?;
         let groups = text.trim().split_once(',');
         let ambiguous =
@@ -50,7 +50,7 @@ impl FromStr for Auth {
 
     fn from_str(text: &str) -> Result<Auth, String> {
         let object: serde_json::Map<String, serde_json::Value> =
-            serde_json::from_str(text).map_err(|error| format!("no JSON object: {error}"))?;
+            serde_json::from_str(text).map_err(|error| format!("not a JSON object: {error}"))?;
         serde_json::to_string(&object).map(Auth).map_err(|error| error.to_string())
     }
 }
@@ -61,7 +61,7 @@ impl fmt::Debug for Auth {
     }
 }
 
-/// A value as a file may write it: `500` and `"500"` are the same.
+/// A raw value in a scenario file. `500` and `"500"` are equivalent.
 #[derive(Deserialize)]
 #[serde(untagged, expecting = "expected a string, a whole number or a list of whole numbers")]
 enum Plain {
@@ -81,19 +81,19 @@ impl Plain {
     }
 }
 
-/// Reads what the command line would read from the same text.
+/// Deserializes a value with the `FromStr` parser that the command line uses.
 pub(super) fn written<'de, D: Deserializer<'de>, T: FromStr<Err: fmt::Display>>(
     input: D,
 ) -> Result<Option<T>, D::Error> {
     Plain::deserialize(input)?.into_text().parse().map(Some).map_err(D::Error::custom)
 }
 
-/// The same for a length of time.
+/// Deserializes a duration with the parser that the command line uses.
 pub(super) fn duration<'de, D: Deserializer<'de>>(input: D) -> Result<Option<Duration>, D::Error> {
     crate::input::duration(&Plain::deserialize(input)?.into_text()).map(Some).map_err(D::Error::custom)
 }
 
-/// The same for one of a fixed set of words, in any letter case.
+/// Deserializes an enum variant name in any letter case.
 pub(super) fn choice<'de, D: Deserializer<'de>, T: Deserialize<'de>>(input: D) -> Result<Option<T>, D::Error> {
     let word = String::deserialize(input)?.trim().to_lowercase();
     T::deserialize(StringDeserializer::new(word)).map(Some)

@@ -1,4 +1,4 @@
-//! What the command line accepts and what it refuses, with the reason people read.
+//! Tests which command lines are accepted or rejected, and the error messages.
 
 use clap::Parser as _;
 

@@ -1,4 +1,4 @@
-//! Adding up what the workers measured: distributions, orders, refusals.
+//! Merges the workers' latency distributions, order hashes and refusal counts.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -35,7 +35,7 @@ pub(super) fn series(
     series
 }
 
-/// How long every message took to its last member anywhere.
+/// The distribution of each message's latency to its slowest member across all workers.
 fn last(settled: &[&Settled]) -> Latency {
     let mut slowest: BTreeMap<u16, Vec<u32>> = BTreeMap::new();
     for (publisher, messages) in settled.iter().flat_map(|one| &one.slowest) {
@@ -44,13 +44,13 @@ fn last(settled: &[&Settled]) -> Latency {
         all.iter_mut().zip(messages).for_each(|(all, one)| *all = (*all).max(*one));
     }
     let mut latency = Latency::new();
-    // Zero stands for a message that nobody received.
+    // Zero marks a message that no member received.
     let received = slowest.values().flatten().filter(|microseconds| **microseconds > 0);
     received.for_each(|microseconds| latency.record_ns(u64::from(*microseconds) * 1000));
     latency
 }
 
-/// How many different orders were seen in the room that has most of them.
+/// The highest number of distinct order hashes in any room.
 pub(super) fn orders(settled: &[&Settled]) -> u64 {
     let mut rooms: BTreeMap<u32, BTreeSet<u64>> = BTreeMap::new();
     for (room, orders) in settled.iter().flat_map(|one| &one.orders) {
@@ -59,7 +59,7 @@ pub(super) fn orders(settled: &[&Settled]) -> u64 {
     rooms.values().map(|orders| orders.len() as u64).max().unwrap_or(0)
 }
 
-/// How often publishes were refused for which reason.
+/// The number of refused publishes by error code.
 pub(super) fn refusals(published: &[&Published]) -> BTreeMap<String, u64> {
     let mut codes = BTreeMap::new();
     for (code, times) in published.iter().flat_map(|one| &one.codes) {

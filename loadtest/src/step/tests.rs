@@ -1,4 +1,4 @@
-//! Merging workers and judging what came out.
+//! Tests the merging of worker results and the evaluation of expectations.
 
 use super::*;
 use crate::args::{Cli, Command};

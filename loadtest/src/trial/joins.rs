@@ -1,8 +1,8 @@
-//! `loadtest joins`: clients that join a room while it is published to, each of which must see history and then what is
-//! live, every message once and none missing.
+//! `loadtest joins`: clients join a busy room, and each must receive history and then live messages without gaps or
+//! duplicates.
 //!
-//! Invariant: one publisher numbers its messages, so what a client sees is right exactly when the numbers rise by one, from
-//! the first item of its history to the last message it waits for.
+//! A single publisher numbers its messages. A client's stream is correct exactly if the numbers increase by one, from
+//! its first history item to the last live message that it waits for.
 
 use std::cell::RefCell;
 use std::fmt;
@@ -19,15 +19,15 @@ use super::{EVENT, ROOM, Target, TrialError};
 use crate::clock;
 use crate::stats::{Latency, Summary};
 
-/// The part of the asked rate that must have been published for the trial to mean anything.
+/// The share of the requested rate that must be acked for the trial to pass.
 const RATE_MIN: f64 = 0.95;
 
-/// What to try.
+/// Arguments of `joins`.
 #[derive(Clone, Debug, clap::Args)]
 pub(crate) struct JoinsArgs {
     #[command(flatten)]
     target: Target,
-    /// Clients that join, one after another over the whole time.
+    /// Number of clients, which join at even intervals.
     #[arg(long, value_name = "N", default_value_t = 200)]
     clients: u32,
     /// Messages a second.
@@ -36,10 +36,10 @@ pub(crate) struct JoinsArgs {
     /// Over how many seconds the clients join.
     #[arg(long, value_name = "S", default_value_t = 10)]
     seconds: u32,
-    /// Items of history that each asks for.
+    /// Number of history items that each client requests.
     #[arg(long, value_name = "N", default_value_t = 50)]
     history: u32,
-    /// Live messages that each waits for.
+    /// Number of live messages that each client waits for.
     #[arg(long, value_name = "N", default_value_t = 2_000)]
     live: u64,
     /// Bytes of filler in a message.
@@ -47,11 +47,11 @@ pub(crate) struct JoinsArgs {
     payload: usize,
 }
 
-/// What came of it.
+/// The result of the `joins` trial.
 #[derive(Debug, Serialize)]
 pub(crate) struct Joins {
     clients: u32,
-    /// Clients that saw everything once and in order.
+    /// Clients that received every message once and in order.
     whole: usize,
     /// Items of history over all clients.
     history_items: u64,
@@ -59,14 +59,14 @@ pub(crate) struct Joins {
     acked_per_second: f64,
     asked_per_second: u32,
     refused: u64,
-    /// From the question to the answer of a join.
+    /// Join request to its ack.
     join: Summary,
-    /// What the first few clients that did not see everything say.
+    /// The errors of the first few clients that failed.
     failures: Vec<String>,
 }
 
 impl Joins {
-    /// Whether every client saw everything, at the rate that was asked for.
+    /// Whether every client received every message, at the requested rate.
     pub(crate) fn holds(&self) -> bool {
         self.whole == self.clients as usize
             && self.refused == 0
@@ -78,8 +78,8 @@ impl fmt::Display for Joins {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         writeln!(
             f,
-            "{} of {} clients saw history ({} items) and then live without gap or repeat, at {:.0} messages a second \
-             ({} asked, {} refused); a join took p50 {:.2} ms, p99 {:.2} ms",
+            "{} of {} clients received history ({} items) and then live messages without gap or repeat, at {:.0} \
+             messages a second ({} requested, {} refused); a join took p50 {:.2} ms, p99 {:.2} ms",
             self.whole,
             self.clients,
             self.history_items,
@@ -135,21 +135,21 @@ pub(super) async fn run(args: &JoinsArgs) -> Result<Joins, TrialError> {
     Ok(Joins { clients, whole, history_items, acked_per_second, asked_per_second, refused, join, failures })
 }
 
-/// One client; how many items of history it was given.
+/// Runs one client. Returns the number of history items it received.
 async fn client(args: &JoinsArgs, latency: &RefCell<Latency>) -> Result<u64, TrialError> {
     let mut peer = Peer::connect(args.target.target).await?;
     let asked = clock::now_ns();
     peer.say(&format!(r#"420["room:join",{{"room":"{ROOM}","history":{{"last":{}}}}}]"#, args.history)).await?;
-    let ack = peer.expect("430[", "the answer to the join").await?;
+    let ack = peer.expect("430[", "the join ack").await?;
     latency.borrow_mut().record_ns(clock::now_ns() - asked);
     let mut next = None;
     let mut items = 0;
-    for n in history(&ack).ok_or_else(|| unexpected("items of history", &ack))? {
+    for n in history(&ack).ok_or_else(|| unexpected("history items", &ack))? {
         follows(&mut next, n)?;
         items += 1;
     }
     if items != u64::from(args.history) {
-        return Err(unexpected("as much history as was asked for", &items.to_string()));
+        return Err(unexpected("the requested number of history items", &items.to_string()));
     }
     let start = format!(r#"42["{EVENT}","#);
     for _ in 0..args.live {
@@ -160,7 +160,7 @@ async fn client(args: &JoinsArgs, latency: &RefCell<Latency>) -> Result<u64, Tri
     Ok(items)
 }
 
-/// Numbers of the messages in the history of an answer to a join.
+/// Extracts the sequence numbers of the history items in a join ack.
 fn history(ack: &str) -> Option<Vec<u64>> {
     #[derive(serde::Deserialize)]
     struct Answer {
@@ -174,7 +174,7 @@ fn history(ack: &str) -> Option<Vec<u64>> {
     Some(answer.history.into_iter().map(|item| item.args.0).collect())
 }
 
-/// Whether `n` comes right behind what was seen before it.
+/// Checks that `n` directly follows the previous sequence number.
 fn follows(next: &mut Option<u64>, n: u64) -> Result<(), TrialError> {
     match next.replace(n + 1) {
         Some(wanted) if wanted < n => Err(unexpected("no gap", &format!("{n} where {wanted} was next"))),

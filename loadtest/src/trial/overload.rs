@@ -1,9 +1,10 @@
-//! `loadtest overload`: ten times as many messages as a server takes, and what becomes of them and of the server.
+//! `loadtest overload`: publishes at a multiple of the server's capacity, and measures refusals, memory and recovery.
 //!
-//! Invariants: what the server takes is found out first, with a bounded number of messages on the way; the same clients are
-//! there all the time, and throw away unread what they get, so that the generator is not the first that has enough; what a
-//! publisher cannot write because the server does not read it is neither taken nor refused, but held back; newcomers tell
-//! when the server is itself again.
+//! - Capacity is measured first, with a bounded number of messages in flight.
+//! - The same members stay connected throughout and discard their input unparsed, so the generator is not the
+//!   bottleneck.
+//! - Messages that a publisher cannot write because of TCP backpressure count as held back, not as accepted or refused.
+//! - After the overload, new members measure latency to detect when the server has recovered.
 
 use std::cell::{Cell, RefCell};
 use std::fmt;
@@ -23,79 +24,80 @@ use crate::clock;
 use crate::server::Servers;
 use crate::stats::Latency;
 
-/// Messages of a publisher that are on the way while it is found out what the server takes.
+/// Messages in flight per publisher while capacity is measured.
 const WINDOW: u64 = 400;
-/// Time to get going, and to find out.
+/// Warm-up time before capacity is measured.
 const SETTLE: Duration = Duration::from_secs(2);
 const FIND_OUT: Duration = Duration::from_secs(5);
-/// Newcomers, who read what they get.
+/// Number of members that join after the overload to measure latency.
 const READERS: u32 = 10;
-/// How long a newcomer waits who was refused.
+/// Delay before a new member retries after a failed join.
 const COMES_AGAIN: Duration = Duration::from_millis(250);
-/// How often publishers look at the clock.
+/// Interval at which publishers send the messages that are due.
 const TICK: Duration = Duration::from_millis(1);
-/// Messages that a publisher writes at once; what is due beyond them is held back.
+/// Maximum number of messages per write; further due messages are held back.
 const AT_ONCE_MAX: u64 = 1_000;
-/// Whoever reads nothing answers no ping, and says unasked that it is there.
+/// Interval of unsolicited pongs, sent by members that discard their input and so never see a ping.
 const PONG: Duration = Duration::from_secs(10);
-/// Bytes that are thrown away at once.
+/// Size of the buffer for discarded input.
 const SCRATCH: usize = 64 * 1024;
-/// Of what the server takes, the load afterwards: one in so many.
+/// After the overload, the publish rate is the capacity divided by this.
 const AFTERWARDS: u64 = 10;
-/// A server is itself again after the first second in which messages are this quick (p99) and none is refused.
+/// The server has recovered after the first second with no refusals and a p99 latency of at most this.
 const CALM_MS: f64 = 50.0;
 const RECOVERY_MAX_S: u64 = 10;
-const PATIENCE_S: u64 = 30;
+const RECOVERY_TIMEOUT_S: u64 = 30;
 
-/// What to try.
+/// Arguments of `overload`.
 #[derive(Clone, Debug, clap::Args)]
 pub(crate) struct OverloadArgs {
     #[command(flatten)]
     target: Target,
-    /// The server's process.
+    /// Process id of the server.
     #[arg(long, value_name = "PID")]
     server_pid: i32,
-    /// Members of the one room.
+    /// Number of members in the room.
     #[arg(long, value_name = "N", default_value_t = 1_000)]
     members: u32,
     /// Clients that publish.
     #[arg(long, value_name = "N", default_value_t = 16)]
     publishers: u64,
-    /// How many times what the server takes.
+    /// Publish rate during the overload, as a multiple of the measured capacity.
     #[arg(long, value_name = "N", default_value_t = 10)]
     times: u64,
-    /// For how long, in seconds.
+    /// Duration of the overload, in seconds.
     #[arg(long, value_name = "S", default_value_t = 20)]
     seconds: u64,
-    /// Resident memory that the server may have meanwhile.
+    /// Maximum resident memory of the server during the overload.
     #[arg(long, value_name = "MIB", default_value_t = 512.0)]
     ceiling_mib: f64,
 }
 
-/// What came of it.
+/// The result of the `overload` trial.
 #[derive(Debug, Serialize)]
 pub(crate) struct Overload {
-    /// Messages a second that the server takes.
+    /// Messages per second that the server accepts.
     capacity: u64,
-    /// Of the messages that were due during the overload: all, those that were taken, those refused as `overloaded` with a time
-    /// to try again, those answered otherwise, and those that could not even be written or had no answer yet.
+    /// Messages due during the overload. Each is `taken` (accepted), `refused` (as `overloaded` with a retry delay),
+    /// `strange` (any other reply) or `held_back` (not written or not yet acked).
     offered: u64,
     taken: u64,
     refused: u64,
     strange: u64,
     held_back: u64,
-    /// The first strange answer.
+    /// The first unexpected reply.
     strange_answer: Option<String>,
-    /// Clients that the server cut off.
+    /// Clients that the server disconnected.
     cut: u32,
     peak_mib: f64,
     ceiling_mib: f64,
-    /// Seconds until it was itself again.
+    /// Seconds until the server recovered.
     recovered_s: Option<u64>,
 }
 
 impl Overload {
-    /// Whether the server said what it must, kept its clients and its memory, and came back in time.
+    /// Whether the server refused the excess correctly, kept its clients, stayed within the memory limit and recovered
+    /// in time.
     pub(crate) fn holds(&self) -> bool {
         let too_much = self.refused > 0;
         let recovered = self.recovered_s.is_some_and(|seconds| seconds <= RECOVERY_MAX_S);
@@ -107,34 +109,34 @@ impl fmt::Display for Overload {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(
             f,
-            "the server takes {} messages a second; of {} it took {}, refused {} with a time to try again, and held {} back; \
-             {:.0} MiB at most; ",
+            "the server accepts {} messages a second; of {} it accepted {}, refused {} with a retry delay, and \
+             held {} back; peak memory {:.0} MiB; ",
             self.capacity, self.offered, self.taken, self.refused, self.held_back, self.peak_mib,
         )?;
         match self.recovered_s {
-            Some(seconds) => write!(f, "itself again within {seconds} s")?,
-            None => write!(f, "not itself again after {PATIENCE_S} s")?,
+            Some(seconds) => write!(f, "recovered within {seconds} s")?,
+            None => write!(f, "not recovered after {RECOVERY_TIMEOUT_S} s")?,
         }
         if self.cut > 0 {
-            write!(f, "; {} clients were cut off", self.cut)?;
+            write!(f, "; {} clients were disconnected", self.cut)?;
         }
         match &self.strange_answer {
-            Some(answer) => write!(f, "; {} answers were strange, such as {answer}", self.strange),
+            Some(answer) => write!(f, "; {} unexpected replies, such as {answer}", self.strange),
             None => Ok(()),
         }
     }
 }
 
-/// When publishers publish.
+/// How publishers are paced.
 #[derive(Clone, Copy, Debug)]
 enum Pace {
-    /// So many messages of each on the way.
+    /// Closed loop: messages in flight per publisher.
     Window(u64),
-    /// So many of each a second.
+    /// Open loop: messages per second per publisher.
     Rate(u64),
 }
 
-/// What became of messages.
+/// Message counts by outcome.
 #[derive(Clone, Copy, Debug, Default)]
 struct Tally {
     offered: u64,
@@ -143,12 +145,12 @@ struct Tally {
     strange: u64,
 }
 
-/// What the tasks share.
+/// State shared by the trial's tasks.
 struct Stage {
     pace: Cell<Pace>,
     tally: Cell<Tally>,
     strange_answer: RefCell<Option<String>>,
-    /// What members that read see.
+    /// Delivery latency at the members that join after the overload.
     latency: RefCell<Latency>,
     over: CancellationToken,
     scratch: RefCell<Vec<u8>>,
@@ -238,7 +240,7 @@ pub(super) async fn run(args: &OverloadArgs) -> Result<Overload, TrialError> {
     })
 }
 
-/// A newcomer, who tries again for as long as he is refused: memory may be short for a while yet.
+/// Joins and measures latency. Retries failed joins, because the server may still be short of memory.
 async fn come_and_measure(to: SocketAddr, stage: &Stage) -> Result<(), TrialError> {
     loop {
         match join(Peer::connect(to).await?).await {
@@ -249,10 +251,10 @@ async fn come_and_measure(to: SocketAddr, stage: &Stage) -> Result<(), TrialErro
     }
 }
 
-/// Seconds from then on until the server had been itself for one; nothing if it never was.
+/// Seconds from `since_ns` to the end of the first healthy second; `None` on timeout.
 async fn recover(stage: &Stage, since_ns: u64) -> Option<u64> {
     let passed_s = || (clock::now_ns() - since_ns).div_ceil(1_000_000_000);
-    while passed_s() < PATIENCE_S {
+    while passed_s() < RECOVERY_TIMEOUT_S {
         stage.latency.replace(Latency::new());
         let before = stage.tally.get();
         sleep(Duration::from_secs(1)).await;
@@ -262,7 +264,7 @@ async fn recover(stage: &Stage, since_ns: u64) -> Option<u64> {
             return Some(passed_s());
         }
         let (refused, taken) = (now.refused - before.refused, now.taken - before.taken);
-        eprintln!("{:>3} s after: {refused} refused, {taken} taken, p99 {:.0} ms", passed_s(), seen.p99_ms);
+        eprintln!("{:>3} s after: {refused} refused, {taken} accepted, p99 {:.0} ms", passed_s(), seen.p99_ms);
     }
     None
 }
@@ -299,7 +301,7 @@ async fn publish(mut peer: Peer, stage: &Stage) -> Result<(), TrialError> {
     Ok(())
 }
 
-/// A member that does not look at what it gets.
+/// Runs a member that discards its input.
 async fn throw_away(mut peer: Peer, stage: &Stage) -> Result<(), TrialError> {
     let mut pong = interval(PONG);
     loop {

@@ -1,6 +1,7 @@
-//! One WebSocket client that reads and writes when it is told to, unlike those of a load, which always do both.
+//! An async WebSocket client for trials, which reads and writes only on request. Worker clients always do both.
 //!
-//! Invariants: a packet is handed out whole; a ping is answered by whoever reads; nothing is read ahead of what was asked.
+//! It returns only complete packets, replies to pings only while packets are being read, and never reads in the
+//! background.
 
 use std::net::SocketAddr;
 
@@ -12,12 +13,12 @@ use tokio::time::timeout;
 
 use super::{PATIENCE, TrialError};
 
-/// Any mask will do: masking protects proxies from browsers' scripts, and here is neither.
+/// A fixed mask is safe: masking protects proxies from browser scripts, and this client runs no scripts.
 const MASK: [u8; 4] = [0x5a, 0xc3, 0x3c, 0xa5];
-/// What of an unexpected packet is shown.
+/// Number of characters of an unexpected packet to include in the error.
 const SHOWN: usize = 120;
 
-/// See the module.
+/// A Socket.IO connection over WebSocket.
 #[derive(Debug)]
 pub(super) struct Peer {
     tcp: TcpStream,
@@ -26,13 +27,12 @@ pub(super) struct Peer {
 }
 
 impl Peer {
-    /// A client with a socket in `/`.
+    /// Connects to the main namespace.
     pub(super) async fn connect(to: SocketAddr) -> Result<Peer, TrialError> {
         Ok(Peer::enter(to, None, "").await?.0)
     }
 
-    /// The same for a client that says something of itself, a JSON object, and how it is welcomed. The kernel may be told to
-    /// hold little for it.
+    /// Connects with an auth payload and an optional receive buffer size. Also returns the CONNECT reply.
     pub(super) async fn enter(
         to: SocketAddr,
         receive_buffer: Option<u32>,
@@ -53,7 +53,7 @@ impl Peer {
         peer.upgraded().await?;
         peer.expect("0{", "an open packet").await?;
         peer.say(&format!("40{auth}")).await?;
-        let welcome = peer.expect("40{", "a welcome to the namespace").await?;
+        let welcome = peer.expect("40{", "the CONNECT reply").await?;
         Ok((peer, welcome))
     }
 
@@ -84,7 +84,7 @@ impl Peer {
         Err(TrialError::Unexpected { wanted, seen: packet.chars().take(SHOWN).collect() })
     }
 
-    /// The next packet that is no heartbeat. Not cancel safe.
+    /// The next packet that is not a ping. Not cancel-safe.
     pub(super) async fn packet(&mut self) -> Result<String, TrialError> {
         loop {
             while let Some(packet) = self.whole()? {
@@ -97,7 +97,7 @@ impl Peer {
         }
     }
 
-    /// Whatever the kernel has of packets, without waiting for more; answers pings with the next `flush`.
+    /// Passes all available packets to `each` without waiting. Queues pongs for the next `flush`.
     pub(super) fn packets_at_hand(&mut self, mut each: impl FnMut(&str)) -> Result<(), TrialError> {
         loop {
             while let Some(packet) = self.whole()? {
@@ -122,7 +122,7 @@ impl Peer {
         Ok(self.tcp.readable().await?)
     }
 
-    /// Throws away whatever the kernel has. From then on no packet can be read any more.
+    /// Discards all available bytes. This loses the frame boundaries, so no packets can be read afterwards.
     pub(super) fn discard(&mut self, scratch: &mut [u8]) -> Result<(), TrialError> {
         loop {
             match self.tcp.try_read(scratch) {
@@ -136,7 +136,7 @@ impl Peer {
         }
     }
 
-    /// The packet whose frame has arrived whole.
+    /// Takes the next packet from the buffer if its frame is complete.
     fn whole(&mut self) -> Result<Option<String>, TrialError> {
         let Some((opcode, payload, length)) = next_frame(&self.rest)? else { return Ok(None) };
         let packet = String::from_utf8_lossy(&self.rest[payload]).into_owned();
@@ -144,7 +144,7 @@ impl Peer {
         match opcode {
             Opcode::Text => Ok(Some(packet)),
             Opcode::Binary | Opcode::Close | Opcode::Ping | Opcode::Pong => {
-                Err(TrialError::Unexpected { wanted: "a text", seen: format!("{opcode:?}") })
+                Err(TrialError::Unexpected { wanted: "a text frame", seen: format!("{opcode:?}") })
             }
         }
     }

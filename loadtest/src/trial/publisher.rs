@@ -1,7 +1,7 @@
-//! Whoever publishes during a trial: so many messages a second, by the clock and not by the answers.
+//! An open-loop publisher for trials.
 //!
-//! Invariants: message `n` is due at the start plus `n` intervals and says so itself; what was late is sent at once, so
-//! that the rate holds over any stretch longer than a hiccup; every message asks for an ack.
+//! Message `n` is due `n` intervals after the start and carries that time. Late messages are sent immediately, so the
+//! average rate is maintained. Every message requests an ack.
 
 use std::cell::Cell;
 use std::net::SocketAddr;
@@ -11,32 +11,32 @@ use super::peer::Peer;
 use super::{EVENT, ROOM, TrialError};
 use crate::clock;
 
-/// How often it looks at the clock.
+/// Interval at which due messages are sent.
 const TICK: Duration = Duration::from_millis(1);
 
-/// What everybody may see of it while it runs.
+/// The publisher's counters and stop flag, shared with the trial.
 #[derive(Debug, Default)]
 pub(super) struct Progress {
     /// Messages sent.
     pub(super) sent: Cell<u64>,
-    /// Answers that said yes.
+    /// Messages that were accepted.
     pub(super) acked: Cell<u64>,
-    /// Answers that said no.
+    /// Messages that were refused.
     pub(super) refused: Cell<u64>,
-    /// Publish no more.
+    /// Set to stop publishing.
     pub(super) stop: Cell<bool>,
 }
 
-/// How fast and how much.
+/// The publish rate and message size.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Pace {
     /// Messages a second.
     pub(super) rate: u32,
-    /// Bytes of filler in each.
+    /// Bytes of filler in each message.
     pub(super) payload: usize,
 }
 
-/// Publishes until it is stopped, then waits for the answers that are missing.
+/// Publishes until stopped, then waits for the outstanding acks.
 pub(super) async fn publish(to: SocketAddr, pace: Pace, progress: &Progress) -> Result<(), TrialError> {
     let mut peer = Peer::connect(to).await?;
     let filler = "x".repeat(pace.payload);
@@ -62,7 +62,7 @@ pub(super) async fn publish(to: SocketAddr, pace: Pace, progress: &Progress) -> 
     Ok(())
 }
 
-/// Number and due time of a message, from its packet or from an item of history: the two numbers behind the name.
+/// Parses the sequence number and intended send time from a message's arguments.
 pub(super) fn stamp(args: &str) -> Option<(u64, u64)> {
     let mut numbers = args.split(',').map(|part| part.trim_matches(|c: char| !c.is_ascii_digit()));
     Some((numbers.next()?.parse().ok()?, numbers.next()?.parse().ok()?))

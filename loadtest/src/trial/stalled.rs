@@ -1,8 +1,9 @@
-//! `loadtest stalled`: most members of a room stop reading; what that costs the server and the others.
+//! `loadtest stalled`: most members of a room stop reading. Measures server memory and the latency of the other
+//! members.
 //!
-//! Invariants: the same members are there all the time, so that only their reading changes; the others are measured for
-//! the same time before and after, from the moment in which the members stop; memory is what is resident of the server and what the
-//! kernel holds for all TCP sockets of the machine, both read five times a second.
+//! The same members stay connected throughout, so only their reading changes. Latency is measured for equal periods
+//! before and after they stop. Memory is the server's resident memory plus the kernel's buffers for all TCP sockets of
+//! the machine, both sampled five times per second.
 
 use std::cell::{Cell, RefCell};
 use std::fmt;
@@ -20,33 +21,33 @@ use crate::clock;
 use crate::server::Servers;
 use crate::stats::{Latency, Summary};
 
-/// How much the kernel holds for a member that will stop reading: as little as it lets us say.
+/// Receive buffer size of a member that will stall; small, so that backpressure reaches the server quickly.
 const RECEIVE_BUFFER: u32 = 4_096;
-/// How often a member that reads looks, and memory is read.
+/// Interval at which members drain their sockets and memory is sampled.
 const LOOK: Duration = Duration::from_millis(200);
 const LOOKS_PER_PONG: u32 = 10;
 const LOOKS_FOR_THE_END: u32 = 10;
-/// Bytes that are thrown away at once.
+/// Size of the buffer for discarded input.
 const SCRATCH: usize = 64 * 1024;
 /// Time between the last join and measuring.
 const SETTLE: Duration = Duration::from_secs(2);
-/// What stalled members may cost.
+/// Maximum memory that the stalled members may cost in total.
 const MEMORY_MAX_MIB: f64 = 64.0;
-/// What they may cost the others.
+/// Maximum factor by which the p99 latency of the other members may increase.
 const LATENCY_RATIO_MAX: f64 = 1.10;
 
-/// What to try.
+/// Arguments of `stalled`.
 #[derive(Clone, Debug, clap::Args)]
 pub(crate) struct StalledArgs {
     #[command(flatten)]
     target: Target,
-    /// The server's process.
+    /// Process id of the server.
     #[arg(long, value_name = "PID")]
     server_pid: i32,
     /// Members that stop reading.
     #[arg(long, value_name = "N", default_value_t = 1_000)]
     members: u32,
-    /// Members that go on reading, and are measured.
+    /// Members that keep reading and measure latency.
     #[arg(long, value_name = "N", default_value_t = 50)]
     others: u32,
     /// Messages a second.
@@ -55,27 +56,27 @@ pub(crate) struct StalledArgs {
     /// Bytes of filler in a message.
     #[arg(long, value_name = "B", default_value_t = 1_024)]
     payload: usize,
-    /// Seconds of measuring, before and after.
+    /// Seconds to measure, both before and after the members stop reading.
     #[arg(long, value_name = "S", default_value_t = 15)]
     seconds: u64,
-    /// What those that stop reading say as they connect, such as `{"recovery":true}`.
+    /// Auth payload of the members that stop reading, such as `{"recovery":true}`.
     #[arg(long, value_name = "JSON", default_value = "")]
     auth: String,
 }
 
-/// What came of it.
+/// The result of the `stalled` trial.
 #[derive(Debug, Serialize)]
 pub(crate) struct Stalled {
     members: u32,
-    /// Members that the server had not cut off at the end.
+    /// Stalled members that were still connected at the end.
     kept: u32,
-    /// The others, while everybody reads and while the members do not.
+    /// Latency of the other members before the stall; `stalled` is their latency during it.
     reading: Summary,
     stalled: Summary,
-    /// Resident memory before the members stopped, and the most of it since.
+    /// Peak resident memory before the stall; `peak_mib` is the peak during it.
     before_mib: f64,
     peak_mib: f64,
-    /// The most that the kernel held for sockets since, beyond what it did before anybody came.
+    /// Peak kernel TCP memory during the stall, above its level before any client connected.
     kernel_mib: f64,
     refused: u64,
 }
@@ -90,7 +91,7 @@ impl Stalled {
         self.stalled.p99_ms / self.reading.p99_ms
     }
 
-    /// Whether both promises held.
+    /// Whether memory and latency stayed within their limits and no publish was refused.
     pub(crate) fn holds(&self) -> bool {
         self.cost_mib() <= MEMORY_MAX_MIB && self.ratio() <= LATENCY_RATIO_MAX && self.refused == 0
     }
@@ -100,8 +101,9 @@ impl fmt::Display for Stalled {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         writeln!(
             f,
-            "{} stalled members ({} of them kept) cost {:.1} MiB (resident {:.1} to {:.1}, {:.1} in the kernel); the others' \
-             p99 is {:.2} times what it was: p50 {:.2} and p99 {:.2} ms before, p50 {:.2} and p99 {:.2} ms with them",
+            "{} stalled members ({} still connected) cost {:.1} MiB (resident {:.1} to {:.1}, {:.1} in the \
+             kernel); the other members' p99 changed by a factor of {:.2}: p50 {:.2} and p99 {:.2} ms before, \
+             p50 {:.2} and p99 {:.2} ms during the stall",
             self.members,
             self.kept,
             self.cost_mib(),
@@ -117,10 +119,10 @@ impl fmt::Display for Stalled {
     }
 }
 
-/// What the tasks share.
+/// State shared by the trial's tasks.
 struct Stage {
     progress: Progress,
-    /// Where what the others see is counted now.
+    /// Delivery latency at the reading members in the current period.
     latency: RefCell<Latency>,
     stalled: Cell<bool>,
     over: CancellationToken,
@@ -175,16 +177,17 @@ pub(super) async fn run(args: &StalledArgs) -> Result<Stalled, TrialError> {
     Ok(Stalled { members, kept, reading, stalled, before_mib, peak_mib, kernel_mib, refused })
 }
 
-/// The most memory the server had in that time, in MiB.
+/// The server's peak resident memory over the next `time`, in MiB.
 pub(super) async fn watch(server: &Servers, time: Duration) -> Result<f64, TrialError> {
     most_mib(time, || Ok(server.usage()?.unwrap_or_default().rss_bytes)).await
 }
 
-/// What the kernel holds for TCP sockets: no process has it resident, and a container is charged for it.
+/// Kernel memory of all TCP sockets. It is not part of any process's resident memory, but counts towards container
+/// limits.
 fn kernel_bytes() -> std::io::Result<u64> {
     let text = std::fs::read_to_string("/proc/net/sockstat")?;
     let pages = text.lines().find_map(|line| line.strip_prefix("TCP:")?.split_once(" mem ")?.1.parse::<u64>().ok());
-    Ok(pages.ok_or_else(|| std::io::Error::other("/proc/net/sockstat has no memory of TCP"))? * procfs::page_size())
+    Ok(pages.ok_or_else(|| std::io::Error::other("/proc/net/sockstat does not list TCP memory"))? * procfs::page_size())
 }
 
 async fn most_mib(time: Duration, bytes: impl Fn() -> Result<u64, TrialError>) -> Result<f64, TrialError> {
@@ -197,11 +200,11 @@ async fn most_mib(time: Duration, bytes: impl Fn() -> Result<u64, TrialError>) -
     Ok(most)
 }
 
-/// The client, in the room.
+/// Joins the trial's room and waits for the ack.
 pub(super) async fn join(mut peer: Peer) -> Result<Peer, TrialError> {
     peer.say(&format!(r#"420["room:join",{{"room":"{ROOM}"}}]"#)).await?;
     loop {
-        // The room is being published to by then.
+        // Messages may arrive before the ack, because publishing may have started.
         let packet = peer.packet().await?;
         if packet.starts_with("430[") {
             return Ok(peer);
@@ -209,8 +212,8 @@ pub(super) async fn join(mut peer: Peer) -> Result<Peer, TrialError> {
     }
 }
 
-/// Takes what comes, unread, until it is told to stop, and then nothing until the end, when it looks whether it is still
-/// connected. It answers pings it does not see: a pong that nobody asked for means nothing.
+/// Runs a member that discards its input until the stall begins, then reads nothing, and finally checks whether it is
+/// still connected. It never sees pings, so it sends unsolicited pongs, which are harmless.
 async fn member(mut peer: Peer, stage: &Stage) -> Result<(), TrialError> {
     let mut looks = 0_u32;
     while !stage.over.is_cancelled() {
@@ -223,7 +226,7 @@ async fn member(mut peer: Peer, stage: &Stage) -> Result<(), TrialError> {
         }
         tokio::time::sleep(LOOK).await;
     }
-    // Its end comes behind what the kernel still had for it.
+    // A close arrives only after all data that the kernel still buffers.
     for _ in 0..LOOKS_FOR_THE_END {
         tokio::time::sleep(LOOK).await;
         peer.discard(&mut stage.scratch.borrow_mut())?;
@@ -231,7 +234,7 @@ async fn member(mut peer: Peer, stage: &Stage) -> Result<(), TrialError> {
     Ok(())
 }
 
-/// Reads until it is over, and measures.
+/// Records the latency of every message until the token is cancelled.
 pub(super) async fn measure(
     mut peer: Peer,
     latency: &RefCell<Latency>,

@@ -1,8 +1,7 @@
-//! `loadtest waiting`: thousands of clients whose connections are gone and who may come back to their sessions. What the server
-//! keeps for them, and whether it is all there.
+//! `loadtest waiting`: measures the memory of thousands of disconnected sessions, and checks that all can be recovered.
 //!
-//! Invariants: few are connected at a time, so that what grows is what is kept of sessions; every client comes back, and must be
-//! given its session and the one message that it missed.
+//! Few clients are connected at a time, so memory growth comes from retained sessions. Every client then reconnects,
+//! and must recover its session and receive the one message that it missed.
 
 use std::fmt;
 use std::time::Duration;
@@ -15,46 +14,46 @@ use crate::clock;
 use crate::server::Servers;
 use crate::stats::{Latency, Summary};
 
-/// What each may cost.
+/// Maximum memory per disconnected session.
 const EACH_MAX_KIB: f64 = 8.0;
-/// Time between a change and a look at memory.
+/// Delay before memory is sampled.
 const SETTLE: Duration = Duration::from_secs(3);
 
-/// What to try.
+/// Arguments of `waiting`.
 #[derive(Clone, Debug, clap::Args)]
 pub(crate) struct WaitingArgs {
     #[command(flatten)]
     target: Target,
-    /// The server's process.
+    /// Process id of the server.
     #[arg(long, value_name = "PID")]
     server_pid: i32,
-    /// Sessions whose clients are gone.
+    /// Number of disconnected sessions.
     #[arg(long, value_name = "N", default_value_t = 10_000)]
     sessions: usize,
     /// Clients that are connected at a time.
     #[arg(long, value_name = "N", default_value_t = 250)]
     at_once: usize,
-    /// Rooms; each session is in one.
+    /// Number of rooms; each session joins one.
     #[arg(long, value_name = "N", default_value_t = 100)]
     rooms: usize,
 }
 
-/// What came of it.
+/// The result of the `waiting` trial.
 #[derive(Debug, Serialize)]
 pub(crate) struct Waiting {
     sessions: usize,
-    /// Resident memory when as many as are connected at a time had come and gone, and when all had.
+    /// Resident memory after one warm-up batch has disconnected; `after_mib` is sampled after all sessions have.
     before_mib: f64,
     after_mib: f64,
     kib_each: f64,
-    /// Clients that were given their sessions and what they had missed.
+    /// Clients that recovered their session and the missed message.
     back: usize,
-    /// From the first byte of the new connection to the message that was missed.
+    /// Start of the new connection to the arrival of the missed message.
     returned: Summary,
 }
 
 impl Waiting {
-    /// Whether everybody could come back, and waiting cost little.
+    /// Whether every session was recovered and the memory per session stayed within the limit.
     pub(crate) fn holds(&self) -> bool {
         self.back == self.sessions && self.kib_each <= EACH_MAX_KIB
     }
@@ -64,8 +63,8 @@ impl fmt::Display for Waiting {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(
             f,
-            "{} waiting sessions cost {:.1} MiB, {:.2} KiB each; {} came back with what they had missed, in {:.2} ms (p50) and \
-             {:.2} ms (p99)",
+            "{} disconnected sessions cost {:.1} MiB, {:.2} KiB each; {} recovered with their missed message, in \
+             {:.2} ms (p50) and {:.2} ms (p99)",
             self.sessions,
             self.after_mib - self.before_mib,
             self.kib_each,
@@ -76,7 +75,7 @@ impl fmt::Display for Waiting {
     }
 }
 
-/// The answer to a CONNECT.
+/// The body of the CONNECT reply.
 #[derive(Deserialize)]
 struct Welcome {
     pid: Option<String>,
@@ -97,7 +96,7 @@ pub(super) async fn run(args: &WaitingArgs) -> Result<Waiting, TrialError> {
         let publish =
             format!(r#"42{room}["room:publish",{{"room":"waiting-{room}","event":"{EVENT}","args":[{room}]}}]"#);
         speaker.say(&publish).await?;
-        speaker.expect(&format!(r#"43{room}[{{"ok":true"#), "a publish that is taken").await?;
+        speaker.expect(&format!(r#"43{room}[{{"ok":true"#), "a successful publish ack").await?;
     }
     let (mut back, mut times) = (0, Latency::new());
     for (number, pid) in pids.iter().enumerate() {
@@ -111,21 +110,21 @@ pub(super) async fn run(args: &WaitingArgs) -> Result<Waiting, TrialError> {
     Ok(Waiting { sessions: args.sessions, before_mib, after_mib, kib_each, back, returned: times.summary() })
 }
 
-/// Clients that connect, join a room each, and are cut off together; their private ids.
+/// Connects a batch of clients, joins each to a room, and drops all connections. Returns their private session ids.
 async fn come_and_go(args: &WaitingArgs, numbers: std::ops::Range<usize>) -> Result<Vec<String>, TrialError> {
     let (mut peers, mut pids) = (Vec::new(), Vec::new());
     for number in numbers {
         let (mut peer, pid) = enter(args, r#"{"recovery":true}"#).await?;
         let room = number % args.rooms.max(1);
         peer.say(&format!(r#"420["room:join",{{"room":"waiting-{room}"}}]"#)).await?;
-        peer.expect(r#"430[{"ok":true"#, "a join that is taken").await?;
+        peer.expect(r#"430[{"ok":true"#, "a successful join ack").await?;
         pids.push(pid);
         peers.push(peer);
     }
     Ok(pids)
 }
 
-/// Whether the client that is cut off gets its session back, and then what it missed.
+/// Reconnects a client. Returns whether it recovered its session and received the missed message.
 async fn comes_back(args: &WaitingArgs, number: usize, pid: &str) -> Result<bool, TrialError> {
     let (mut peer, now) = enter(args, &format!(r#"{{"recovery":true,"pid":"{pid}"}}"#)).await?;
     let missed = format!(r#"42["{EVENT}",{},"#, number % args.rooms.max(1));
@@ -140,7 +139,7 @@ async fn enter(args: &WaitingArgs, auth: &str) -> Result<(Peer, String), TrialEr
     }
 }
 
-/// Resident memory in MiB, when everything has come to rest.
+/// The server's resident memory in MiB, sampled after a settling delay.
 async fn memory(server: &Servers) -> Result<f64, TrialError> {
     tokio::time::sleep(SETTLE).await;
     Ok(server.usage()?.unwrap_or_default().rss_bytes as f64 / f64::from(1 << 20))

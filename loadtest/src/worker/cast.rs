@@ -1,4 +1,4 @@
-//! Who the peers of a worker are: what each connects to, how, and what it asks for.
+//! Creates a worker's publishers and members, and assigns each its server, room, transport and source address.
 
 use std::rc::Rc;
 
@@ -14,7 +14,7 @@ impl Worker {
         for id in (0..self.spec.publishers).filter(|id| u32::from(*id) % self.spec.workers == self.spec.worker) {
             let (room, target) = (self.spec.room_of_publisher(id), self.spec.target(u32::from(id)));
             let seat = Seat { room, target, slow: false };
-            // What is measured is how messages reach members, so publishers take the plainest way.
+            // The test measures delivery to members, so publishers always use WebSocket.
             let route = self.route(seat, Transport::WebSocket);
             let Spec { dialect, namespace, auth, msgpack, .. } = &self.spec;
             let script =
@@ -47,7 +47,7 @@ impl Worker {
         self.peers.push(Peer::new(seat, route, Rc::clone(script)));
     }
 
-    /// The way of the next peer: sources take turns.
+    /// The route of the next peer. Source addresses are assigned round-robin.
     fn route(&self, seat: Seat, transport: Transport) -> Route {
         let index = self.peers.len();
         let source = index.checked_rem(self.spec.sources.len()).map(|turn| self.spec.sources[turn]);

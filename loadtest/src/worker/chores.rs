@@ -1,4 +1,4 @@
-//! What happens because of time: comings and goings, patience that ends, slow reading, settlements and reports.
+//! A worker's timed work: ramps, churn, timeouts, slow reading, the final count of a phase and progress ticks.
 
 use super::growth::{Growth, Step};
 use super::peer::{Peer, Reason, State};
@@ -9,23 +9,23 @@ use super::{Worker, link};
 use crate::clock;
 use crate::wire::{Notice, Tick};
 
-/// Stalls, retries, slow readers and settlements are looked at this often.
+/// Interval for checking timeouts, serving slow readers and detecting the end of a ramp or phase.
 const CHORE_NS: u64 = 50_000_000;
-/// Progress is reported this often.
+/// Interval of progress reports.
 const TICK_NS: u64 = 1_000_000_000;
-/// A handshake that takes longer is started again.
+/// A handshake that takes longer than this is retried.
 const HANDSHAKE_NS: u64 = 10_000_000_000;
-/// A join without an answer is asked again after this.
+/// An unacked join is resent after this long.
 const JOIN_AGAIN_NS: u64 = 2_000_000_000;
-/// A server that has acknowledged no join at all after this long does not know the event.
+/// If no join at all is acked within this time, the server is assumed not to support the join event.
 const FIRST_JOIN_NS: u64 = 5_000_000_000;
-/// With everything there, how long to look out for duplicates.
+/// Idle time to wait for duplicates once all messages have arrived.
 const QUIET_COMPLETE_NS: u64 = 150_000_000;
-/// With something missing, how long nothing must come before it counts as lost.
+/// Idle time after which missing messages count as lost.
 const QUIET_INCOMPLETE_NS: u64 = 2_000_000_000;
-/// After this a settlement ends whatever still comes.
+/// After this long, the final count no longer waits for duplicates.
 const SETTLE_MAX_NS: u64 = 60_000_000_000;
-/// How often to look for a member that is there before nobody leaves this time.
+/// Maximum number of random picks to find a joined member to replace; after that, the replacement is skipped.
 const PICKS_MAX: usize = 16;
 
 impl Worker {
@@ -36,7 +36,7 @@ impl Worker {
         growth.min(publishing).min(moves).min(self.next_tick_ns).min(self.next_chore_ns)
     }
 
-    /// Everything that is due.
+    /// Runs all work that is due at `now_ns`.
     pub(super) fn run_due(&mut self, now_ns: u64) -> anyhow::Result<()> {
         self.publish_due();
         while let Some(step) = self.growth.as_mut().and_then(|growth| growth.poll_step(now_ns)) {
@@ -72,7 +72,7 @@ impl Worker {
             Move::Replace => {
                 let members = self.peers.len() - self.own_publishers;
                 let picks = (0..PICKS_MAX).map(|_| self.own_publishers + self.turnover.pick(members));
-                // Collected first: each pick changes the generator that the next one asks.
+                // Collect first, to end the mutable borrow of the random number generator.
                 let picks: Vec<usize> = picks.collect();
                 let there = |index: &usize| self.peers.get(*index).is_some_and(|peer| peer.state == State::Ready);
                 if let Some(index) = picks.into_iter().find(there) {
@@ -107,7 +107,7 @@ impl Worker {
     }
 
     fn do_chores(&mut self, now_ns: u64) -> anyhow::Result<()> {
-        // Looking at ten thousand peers costs half a millisecond, which the steady state must not pay.
+        // Scanning ten thousand peers takes half a millisecond, so skip it when no handshake can be pending.
         if self.growth.is_some() || now_ns.saturating_sub(self.turnover.last_ns()) < 2 * HANDSHAKE_NS {
             self.hurry(now_ns);
         }
@@ -126,7 +126,7 @@ impl Worker {
         self.settle_when_quiet(now_ns)
     }
 
-    /// Starts again whoever takes too long to connect or to join.
+    /// Retries handshakes and resends joins that have timed out.
     fn hurry(&mut self, now_ns: u64) {
         for index in 0..self.peers.len() {
             let peer = &mut self.peers[index];
@@ -159,7 +159,7 @@ impl Worker {
         if quiet < QUIET_COMPLETE_NS && now_ns.saturating_sub(settling.since_ns) < SETTLE_MAX_NS {
             return Ok(());
         }
-        // Who is still away may want its session back, and is counted as away and not as having lost something.
+        // A disconnected member may still recover its session, so it counts as away instead of as having lost messages.
         let there = |peer: &&Peer| peer.stayed && peer.state == State::Ready;
         let stayed = || self.peers.iter().filter(there).map(|peer| (peer.seat, &peer.tracker));
         let complete = stayed().all(|(seat, tracker)| owed(&self.spec, seat, tracker, &settling.accounts) == 0);

@@ -1,7 +1,8 @@
-//! One ramp of the plan as a value: who connects or leaves when, who tries again, and when everyone is there.
+//! The sans-I/O state of one ramp: when each peer connects, retries or leaves, and when the ramp is complete.
 //!
-//! Peers are numbered: a worker's publishers first, then its members. At most [`HANDSHAKES_MAX`] of them are under way
-//! at a time (then the pace waits), because a listen queue that overflows measures the kernel and not the server.
+//! Peers are indexed with a worker's publishers first, then its members. At most [`HANDSHAKES_MAX`] handshakes run at a
+//! time, even if that delays the ramp, because an overflowing listen queue would measure the kernel instead of the
+//! server.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BinaryHeap};
@@ -9,16 +10,16 @@ use std::collections::{BTreeMap, BinaryHeap};
 use crate::stats::Latency;
 use crate::wire::Grown;
 
-/// Connections under way at a time.
+/// Maximum number of concurrent handshakes.
 const HANDSHAKES_MAX: usize = 256;
-/// How often a peer tries to connect before it gives up.
+/// Connection attempts per peer before it gives up.
 pub(super) const ATTEMPTS_MAX: u32 = 5;
-/// Pause before attempt `n` is `n` times this.
+/// The delay after failed attempt `n` is `n` times this.
 const RETRY_NS: u64 = 300_000_000;
-/// Different failure reasons that are reported; further ones are counted as `other`.
+/// Maximum number of distinct failure reasons; further ones are counted as `other`.
 const REASONS_MAX: usize = 16;
 
-/// What to do now.
+/// An action that the ramp requires of the worker.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Step {
     /// Start connecting this peer.
@@ -27,14 +28,14 @@ pub(super) enum Step {
     Leave(usize),
 }
 
-/// One ramp.
+/// The progress of one ramp in one worker.
 #[derive(Debug)]
 pub(super) struct Growth {
     from: usize,
     to: usize,
     start_ns: u64,
     over_ns: u64,
-    /// How many of the `from..to` (or `to..from`, downwards) have been started.
+    /// The number of peers that have started to connect or have left.
     done: usize,
     under_way: usize,
     again: BinaryHeap<Reverse<(u64, usize)>>,
@@ -68,7 +69,8 @@ impl Growth {
         }
     }
 
-    /// When [`Growth::poll_step`] will have something; `u64::MAX` if a handshake has to end first.
+    /// When [`Growth::poll_step`] next returns an action; `u64::MAX` if none is scheduled or a handshake must end
+    /// first.
     pub(super) fn next_due(&self) -> u64 {
         if self.under_way >= HANDSHAKES_MAX {
             return u64::MAX;
@@ -82,7 +84,7 @@ impl Growth {
         again.min(scheduled)
     }
 
-    /// The next thing to do, if one is due at `now_ns`.
+    /// The next action, if one is due at `now_ns`.
     pub(super) fn poll_step(&mut self, now_ns: u64) -> Option<Step> {
         if self.next_due() > now_ns {
             return None;
@@ -100,29 +102,29 @@ impl Growth {
         Some(Step::Connect(self.from + self.done - 1))
     }
 
-    /// A peer's namespace was connected after `elapsed_ns`.
+    /// Records that a peer connected to its namespace after `elapsed_ns`.
     pub(super) fn handle_connected(&mut self, elapsed_ns: u64) {
         self.connect.record_ns(elapsed_ns);
     }
 
-    /// A member joined `elapsed_ns` after asking, with that many history items.
+    /// Records a join that was acked after `elapsed_ns` with `history` items.
     pub(super) fn handle_joined(&mut self, elapsed_ns: u64, history: u32) {
         self.join.record_ns(elapsed_ns);
         let (fewest, most) = self.history.unwrap_or((history, history));
         self.history = Some((fewest.min(history), most.max(history)));
     }
 
-    /// A join request was repeated.
+    /// Counts a resent join request.
     pub(super) fn handle_join_resent(&mut self) {
         self.joins_resent += 1;
     }
 
-    /// A peer is where it should be.
+    /// Records that a peer completed its handshake.
     pub(super) fn handle_ready(&mut self) {
         self.under_way = self.under_way.saturating_sub(1);
     }
 
-    /// A peer failed on its attempt number `attempts`, counted from 1.
+    /// Records that attempt number `attempts` (from 1) failed, and schedules a retry if any remain.
     pub(super) fn handle_failed(&mut self, peer: usize, attempts: u32, reason: &str, now_ns: u64) {
         self.under_way = self.under_way.saturating_sub(1);
         let known = self.reasons.len() < REASONS_MAX || self.reasons.contains_key(reason);
@@ -149,12 +151,12 @@ impl Growth {
         self.again.clear();
     }
 
-    /// Whether everyone was started and is ready or has given up.
+    /// Whether every peer has become ready, left or given up.
     pub(super) fn is_done(&self) -> bool {
         self.done == self.total() && self.under_way == 0 && self.again.is_empty()
     }
 
-    /// The report, with the number of members that are joined.
+    /// Returns the results. `joined` is the worker's current number of joined members.
     pub(super) fn finish(self, joined: u32) -> Grown {
         Grown {
             joined,

@@ -1,4 +1,4 @@
-//! The worker's end of the conversation with the coordinator: lines on stdin and stdout.
+//! The worker's connection to the coordinator: JSON lines on stdin and stdout.
 
 use std::io;
 
@@ -7,10 +7,10 @@ use rustix::io::Errno;
 
 use crate::wire::{Notice, Order};
 
-/// An order longer than this is not one; a settlement of ten thousand publishers with refusals is far below.
+/// Maximum length of a command line. A `Settle` for ten thousand publishers with refusals is far smaller.
 const ORDER_BYTES_MAX: usize = 256 << 20;
 
-/// Orders that arrive without the worker ever waiting for them.
+/// Reads commands from stdin.
 #[derive(Debug, Default)]
 pub(super) struct Orders {
     rest: Vec<u8>,
@@ -18,10 +18,10 @@ pub(super) struct Orders {
 }
 
 impl Orders {
-    /// Waits for the first order and takes it; what came with it is kept for [`Orders::read`].
+    /// Blocks until one command has arrived. Further input stays buffered for [`Orders::read`].
     ///
     /// # Errors
-    /// The coordinator has gone or is not one.
+    /// Stdin closed or the line is not a command.
     pub(super) fn wait_first(&mut self) -> io::Result<Order> {
         loop {
             if let Some(end) = memchr::memchr(b'\n', &self.rest) {
@@ -35,10 +35,10 @@ impl Orders {
         }
     }
 
-    /// Takes all orders that are there. Stdin must not block by now.
+    /// Returns all available commands. Stdin must be non-blocking.
     ///
     /// # Errors
-    /// Stdin is broken or carries something else than orders; the worker should end.
+    /// Reading failed or a line is not a command; the worker should exit.
     pub(super) fn read(&mut self) -> io::Result<Vec<Order>> {
         loop {
             match self.fill() {
@@ -58,27 +58,27 @@ impl Orders {
         orders
     }
 
-    /// Whether the coordinator has gone.
+    /// Whether the coordinator has closed stdin.
     pub(super) fn ended(&self) -> bool {
         self.ended
     }
 
-    /// One read, straight from the descriptor: a buffer in between would hide lines from the readiness queue.
+    /// Reads once, directly from the descriptor: the standard library's buffer would hide lines from epoll.
     fn fill(&mut self) -> io::Result<usize> {
         let mut chunk = [0; 16 * 1024];
         let length = rustix::io::retry_on_intr(|| rustix::io::read(io::stdin(), &mut chunk))?;
         self.rest.extend_from_slice(&chunk[..length]);
         if self.rest.len() > ORDER_BYTES_MAX {
-            return Err(io::Error::other("endless order"));
+            return Err(io::Error::other("command from the coordinator is too long"));
         }
         Ok(length)
     }
 }
 
-/// Sends one notice.
+/// Sends an event to the coordinator.
 ///
 /// # Errors
-/// The coordinator has gone; the worker should end.
+/// The coordinator has disconnected; the worker should exit.
 pub(super) fn send(notice: &Notice) -> io::Result<()> {
     let mut line = serde_json::to_vec(notice)?;
     line.push(b'\n');
@@ -87,7 +87,7 @@ pub(super) fn send(notice: &Notice) -> io::Result<()> {
         match rustix::io::write(&out, rest) {
             Ok(written) => rest = &rest[written..],
             Err(Errno::INTR) => {}
-            // To another machine stdin and stdout are one socket, and stdin must not block.
+            // On a remote worker, stdout shares its socket with the non-blocking stdin.
             Err(Errno::AGAIN) => drop(poll(&mut [PollFd::new(&out, PollFlags::OUT)], None)?),
             Err(error) => return Err(error.into()),
         }

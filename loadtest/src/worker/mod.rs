@@ -1,10 +1,9 @@
-//! One load generator process: thousands of connections on one thread, driven by one readiness queue.
+//! One load generator process: thousands of connections on one thread, driven by epoll.
 //!
-//! - Members, publishers and the coordinator's orders are served in one loop; nothing in it blocks.
-//! - While sockets are read the publish schedule is looked at again and again, so that a large fan-out coming in does
-//!   not delay what has to go out.
-//! - What decides (`Growth`, `Turnover`, `Publishing`, `Receiving`, `Client`) is a value without a clock; only this loop
-//!   has one. `cast` says who the peers are, `traffic` moves bytes, `chores` does what happens because of time.
+//! - One non-blocking loop serves members, publishers and the coordinator's commands.
+//! - The publish schedule is checked between socket reads, so that a large incoming fan-out does not delay publishing.
+//! - The state machines (`Growth`, `Churn`, `Publishing`, `Receiving`, `Client`) have no clock and do no I/O. `clients`
+//!   creates the peers, `traffic` moves bytes, and `timers` runs timed work.
 
 mod cast;
 mod chores;
@@ -38,17 +37,17 @@ use crate::wire::{Account, Notice, Order, Pace, Phase, Spec};
 
 /// Socket events taken from the kernel at a time.
 const EVENTS_MAX: usize = 1024;
-/// The publish schedule is looked at after this many sockets: some thirty microseconds.
+/// The publish schedule is checked after this many sockets, about every 30 microseconds.
 const SOCKETS_BETWEEN_PUBLISHES: usize = 16;
-/// What one read takes at most. Large enough for a burst of several hundred messages.
+/// Size of the read buffer. Large enough for a burst of several hundred messages.
 const SCRATCH: usize = 128 * 1024;
-/// How the queue calls stdin.
+/// The epoll token of stdin.
 const STDIN: u64 = u64::MAX;
 
-/// The `worker` command: serves orders from stdin until it ends.
+/// The `worker` command: executes commands from stdin until it closes.
 ///
 /// # Errors
-/// The coordinator has gone or the kernel refuses what every run needs.
+/// The coordinator disconnected or sent an invalid command, or a system call failed.
 pub(crate) fn run() -> anyhow::Result<()> {
     let mut orders = Orders::default();
     let spec = loop {
@@ -56,7 +55,7 @@ pub(crate) fn run() -> anyhow::Result<()> {
             Order::Clock => link::send(&Notice::Clock { at_ns: clock::now_ns() })?,
             Order::Setup(spec) => break spec,
             Order::Grow { .. } | Order::Begin(_) | Order::Go { .. } | Order::Halt | Order::Settle(_) => {
-                anyhow::bail!("the first order must be the setup")
+                anyhow::bail!("the first command must be the setup")
             }
         }
     };
@@ -66,7 +65,7 @@ pub(crate) fn run() -> anyhow::Result<()> {
     worker.obey(&mut orders)?;
     let outcome = worker.serve(&mut orders);
     if let Err(error) = &outcome {
-        // If even this cannot be said, nobody is there to hear it.
+        // If this fails too, the coordinator has already disconnected.
         let _ = link::send(&Notice::Fatal(format!("{error:#}")));
     }
     outcome
@@ -82,18 +81,18 @@ struct Worker {
     /// Publishers first, then members.
     peers: Vec<Peer>,
     own_publishers: usize,
-    /// Peers that read slowly.
+    /// Indexes of the peers that read slowly.
     slow: Vec<usize>,
-    /// One per publisher.
+    /// The publish packet template of each publisher.
     templates: Vec<PublishTemplate>,
-    /// By server and room.
+    /// Shared member scripts, keyed by server and room.
     member_scripts: BTreeMap<(usize, u32), Rc<Script>>,
     growth: Option<Growth>,
     turnover: Turnover,
     publishing: Option<Publishing>,
     receiving: Receiving,
     settling: Option<Settling>,
-    /// Members that were there when the phase began.
+    /// Members that were joined when the phase began.
     present: u32,
     cpu_at_start_ns: u64,
     disconnects: u64,
@@ -101,19 +100,19 @@ struct Worker {
     next_chore_ns: u64,
 }
 
-/// A settlement under way.
+/// The end of a phase, while the worker waits for the remaining deliveries.
 struct Settling {
     accounts: Vec<Account>,
     since_ns: u64,
 }
 
-/// What a peer's bytes meant beyond messages.
+/// A client event other than a message, queued until the read returns.
 enum Outcome {
-    /// When, and whether to the session that was lost.
+    /// Connected: the time, and whether the session was recovered.
     Connected(u64, bool),
-    /// When, and with how many history items.
+    /// Joined: the time, and the number of history items.
     Joined(u64, u32),
-    /// When, to which message, and what.
+    /// A publish ack: the time, the ack id and the content.
     Answer(u64, u64, Answer),
 }
 
@@ -176,10 +175,10 @@ impl Worker {
     }
 
     fn obey(&mut self, orders: &mut Orders) -> anyhow::Result<()> {
-        for order in orders.read().context("orders")? {
+        for order in orders.read().context("cannot read commands")? {
             let now_ns = clock::now_ns();
             match order {
-                Order::Setup(_) | Order::Clock => anyhow::bail!("a second setup"),
+                Order::Setup(_) | Order::Clock => anyhow::bail!("received a second setup command"),
                 Order::Grow { members, over_ns } => self.grow(members, over_ns, now_ns),
                 Order::Begin(phase) => {
                     self.begin(phase);
@@ -197,7 +196,7 @@ impl Worker {
     }
 
     fn grow(&mut self, members: u32, over_ns: u64, now_ns: u64) {
-        // The first ramp brings the publishers along.
+        // The first ramp also connects the publishers.
         let from = self.peers.iter().rposition(|peer| peer.wanted).map_or(0, |last| last + 1);
         let to = self.own_publishers + self.spec.share(members) as usize;
         while self.peers.len() < to {
@@ -252,7 +251,7 @@ mod tests {
     use crate::client::Dialect;
     use crate::habits::{Mix, Reconnect};
 
-    /// A test with one worker, one target, one room and one publisher.
+    /// A spec with one worker, one target, one room and one publisher.
     pub(super) fn spec() -> Spec {
         Spec {
             worker: 0,

@@ -1,7 +1,7 @@
-//! One connection of a worker: its sockets, its client, and where it is in its life.
+//! One client connection of a worker: its sockets, protocol state and lifecycle.
 //!
-//! Sockets never block. They are registered once, edge-triggered, for everything; a read that fills less than the
-//! scratch buffer has emptied the socket, so the usual message costs one read and nothing else.
+//! Sockets are non-blocking and registered once, edge-triggered, for all events. A read that does not fill the buffer
+//! has drained the socket, so a typical message costs one system call.
 
 use std::io::{self, ErrorKind, Read as _, Write as _};
 use std::net::{IpAddr, SocketAddr, TcpStream};
@@ -16,84 +16,84 @@ use crate::client::{Channel, Client, ClientError, Event, Script, Ticket, Transpo
 use crate::clock;
 use crate::tracker::Tracker;
 
-/// The life of a connection.
+/// The lifecycle of a connection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum State {
-    /// Not connected (yet, or any more).
+    /// Not connected.
     Away,
-    /// Between the first SYN and the namespace.
+    /// Between the first SYN and the Socket.IO CONNECT reply.
     Connecting,
-    /// Has asked for its room.
+    /// Waiting for the join ack.
     Joining,
-    /// Where it should be.
+    /// Connected and, for a member, in its room.
     Ready,
 }
 
 /// Why a peer connects.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Reason {
-    /// The plan wants more members.
+    /// A ramp added the peer.
     Planned,
-    /// It takes the place of somebody who left.
+    /// The peer replaces a member that left through churn.
     Replaces,
-    /// Its connection broke at this time.
+    /// The peer lost its connection at this time.
     Lost(u64),
 }
 
 /// One member or publisher.
 #[derive(Debug)]
 pub(super) struct Peer {
-    /// Room and server.
+    /// The peer's room and server.
     pub(super) seat: Seat,
     /// Join requests that were repeated since it connected.
     pub(super) joins_resent: u32,
-    /// Where it is in its life.
+    /// The current lifecycle state.
     pub(super) state: State,
-    /// Whether the plan has it connected now.
+    /// Whether the plan currently requires this peer to be connected.
     pub(super) wanted: bool,
-    /// Why it connected last.
+    /// The reason for the latest connection attempt.
     pub(super) reason: Reason,
     /// When `state` began.
     pub(super) since_ns: u64,
     /// Attempts to connect since it was last ready.
     pub(super) attempts: u32,
-    /// Was ready when the phase began, and ever since.
+    /// Whether the member has kept its session since the phase began, so that it must receive every message.
     pub(super) stayed: bool,
-    /// What it has seen in this phase.
+    /// The messages received in this phase.
     pub(super) tracker: Tracker,
     route: Route,
     script: Rc<Script>,
-    /// With what it comes back to the session that it lost.
+    /// The state needed to recover the lost session.
     ticket: Option<Box<Ticket>>,
     client: Option<Client>,
     streams: [Option<TcpStream>; Channel::COUNT],
 }
 
-/// From where to where a peer connects.
+/// The addresses and transport of a peer.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Route {
-    /// Its number in the worker, by which the readiness queue knows it.
+    /// The peer's index in the worker, from which its epoll tokens are derived.
     pub(super) index: usize,
     /// The server.
     pub(super) target: SocketAddr,
     /// The local address; `None` lets the kernel choose.
     pub(super) source: Option<IpAddr>,
-    /// How packets travel.
+    /// The Engine.IO transport.
     pub(super) transport: Transport,
 }
 
 /// How much to read.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Reading {
-    /// What fits the buffer, once.
+    /// A single read, for slow readers.
     Once,
-    /// Everything that is there.
+    /// Read until the socket is drained.
     All,
-    /// Everything, up to the end or error that is known to stand behind the last bytes.
+    /// Read until the end of stream or error that epoll has signalled.
     ToTheEnd,
 }
 
-/// What the kernel holds for a peer that reads slowly: as little as it lets us say, so that the server notices.
+/// Receive buffer size of a slow reader; small, so that backpressure reaches the server quickly.
 const SLOW_RECEIVE_BUFFER: usize = 4096;
 
 impl Peer {
@@ -122,10 +122,10 @@ impl Peer {
         self.since_ns = now_ns;
     }
 
-    /// Starts connecting, to the session that was lost if there is one.
+    /// Starts connecting, and tries to recover the lost session if there is one.
     ///
     /// # Errors
-    /// The connection was refused at once, or there is no local port or descriptor for it.
+    /// The connection was refused immediately, or no local port or file descriptor is available.
     pub(super) fn connect(&mut self, epoll: &OwnedFd) -> io::Result<()> {
         self.fail();
         self.attempts += 1;
@@ -135,7 +135,7 @@ impl Peer {
         self.open(epoll, Channel::Main)
     }
 
-    /// It is connected, to the session that it had or to a new one, which is owed nothing from before.
+    /// Handles the CONNECT reply. A new session is not expected to receive earlier messages.
     pub(super) fn handle_connected(&mut self, recovered: bool) {
         self.ticket = None;
         if !recovered {
@@ -144,7 +144,7 @@ impl Peer {
         }
     }
 
-    /// The connection has broken: the peer will want it back. While it can have its session back, it is owed everything.
+    /// Handles a lost connection. A member whose session is recoverable is still expected to receive every message.
     pub(super) fn lose(&mut self, now_ns: u64) {
         let (ticket, stayed) = (self.client.as_mut().and_then(Client::take_ticket), self.stayed);
         self.close();
@@ -154,20 +154,20 @@ impl Peer {
         self.attempts = 0;
     }
 
-    /// Ends an attempt; what it wanted to come back to, it still wants.
+    /// Ends a connection attempt, but keeps the recovery state for the next one.
     pub(super) fn fail(&mut self) {
         let (ticket, stayed) = (self.ticket.take(), self.stayed);
         self.close();
         (self.ticket, self.stayed) = (ticket, stayed);
     }
 
-    /// It tries the next server after one that it did not reach, as behind a balancer.
+    /// Switches to another server after a failed attempt, as a load balancer would.
     pub(super) fn turn_to(&mut self, number: usize, target: SocketAddr) {
         self.seat.target = number;
         self.route.target = target;
     }
 
-    /// Closes everything; events that are still queued for it find nothing.
+    /// Closes all sockets and drops the session. Epoll events still queued for the peer are ignored.
     pub(super) fn close(&mut self) {
         self.streams = [None, None, None];
         self.client = None;
@@ -176,10 +176,10 @@ impl Peer {
         self.ticket = None;
     }
 
-    /// Sends one packet, and what is attached to it.
+    /// Sends one packet and its attachment.
     ///
     /// # Errors
-    /// The connection is over.
+    /// The connection is closed or failed.
     pub(super) fn send(
         &mut self,
         epoll: &OwnedFd,
@@ -191,10 +191,10 @@ impl Peer {
         self.flush(epoll)
     }
 
-    /// Asks for the room again, if it was asked and did not answer. Says whether it did.
+    /// Resends the join request if its ack is still missing. Returns whether it was resent.
     ///
     /// # Errors
-    /// The connection is over.
+    /// The connection is closed or failed.
     pub(super) fn join_again(&mut self, epoll: &OwnedFd) -> Result<bool, ClientError> {
         self.joins_resent += 1;
         let asked = self.client.as_mut().is_some_and(Client::join_again);
@@ -202,10 +202,10 @@ impl Peer {
         Ok(asked)
     }
 
-    /// Reads what has arrived on `channel` and reports it with the time it was read.
+    /// Reads from `channel` and passes each event to `on_event`, with the time of the read.
     ///
     /// # Errors
-    /// The connection is over.
+    /// The connection is closed or failed.
     pub(super) fn read(
         &mut self,
         channel: Channel,
@@ -234,10 +234,10 @@ impl Peer {
         }
     }
 
-    /// Writes what the client has to say, as far as the sockets take it.
+    /// Writes as much of the client's output as the sockets accept.
     ///
     /// # Errors
-    /// The connection is over.
+    /// The connection is closed or failed.
     pub(super) fn flush(&mut self, epoll: &OwnedFd) -> Result<(), ClientError> {
         let Some(client) = &self.client else { return Ok(()) };
         for channel in client.channels().iter().copied() {
@@ -271,7 +271,7 @@ impl Peer {
                 Err(error) => return Err(ClientError::Http(error.to_string())),
             }
         }
-        // Thousands of peers say something once a minute: an empty buffer is given back.
+        // Free the empty buffer: thousands of peers write only about once a minute.
         if written == out.len() {
             *out = Vec::new();
         } else {
@@ -306,12 +306,12 @@ impl Peer {
     }
 }
 
-/// What the readiness queue calls the sockets of peer `index`.
+/// The epoll token for a channel of peer `index`.
 pub(super) fn token(index: usize, channel: Channel) -> u64 {
     (index * Channel::COUNT + channel.index()) as u64
 }
 
-/// The other way round.
+/// The peer index and channel of an epoll token.
 pub(super) fn of_token(token: u64) -> Option<(usize, Channel)> {
     let token = usize::try_from(token).ok()?;
     Some((token / Channel::COUNT, Channel::ALL[token % Channel::COUNT]))

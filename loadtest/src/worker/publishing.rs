@@ -1,11 +1,11 @@
-//! When to publish what, and what became of it, as a value: one measured phase of this worker's publishers.
+//! The sans-I/O publish schedule and ack accounting of one worker for one phase.
 //!
-//! - Open loop: message `j` of the whole test is due at `start + j / rate`, whatever the server does; a late generator
-//!   catches up, and its lateness is recorded as slip.
-//! - Closed loop: a message is *released*, and the next one sent, once its publisher has the answer (if the dialect has
-//!   one) **and** every member of this worker in that room has the message. So the number outstanding bounds what is on
-//!   the way to the slowest member, not to a lucky one. A message not released within [`STALL_NS`] is given up, counted.
-//! - Memory is bounded: at most [`FLYING_MAX`] messages of a publisher wait for their answer.
+//! - Open loop: message `j` of the whole test is due at `start + j / rate`, regardless of the server. A late generator
+//!   catches up, and its delay is recorded as slip.
+//! - Closed loop: a message is *released*, and the next one sent, once it is acked (if the dialect has acks) **and**
+//!   all of this worker's members in the room have received it. The window therefore bounds the backlog of the slowest
+//!   member. A message not released within [`STALL_NS`] is abandoned and counted as a stall.
+//! - Memory is bounded: each publisher tracks at most [`IN_FLIGHT_MAX`] messages.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -13,23 +13,23 @@ use crate::client::Answer;
 use crate::stats::Latency;
 use crate::wire::{Account, Pace, Phase, Published, Spec};
 
-/// After this long a closed loop gives a message up.
+/// How long a closed loop waits for a message before abandoning it.
 const STALL_NS: u64 = 2_000_000_000;
-/// How long answers are waited for after the last message.
+/// How long to wait for acks after the phase has ended.
 const ANSWER_PATIENCE_NS: u64 = 5_000_000_000;
-/// Messages of one publisher without an answer; the oldest beyond it count as unanswered.
+/// Maximum number of in-flight messages tracked per publisher; older ones count as unanswered.
 const FLYING_MAX: usize = 65_536;
 
 /// A message to send now.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Publication {
-    /// Which of this worker's publishers, from 0.
+    /// The publisher's index within this worker.
     pub(super) slot: usize,
-    /// Its number in the whole test.
+    /// The publisher's index across all workers.
     pub(super) publisher: u16,
-    /// The message's number.
+    /// The message's sequence number.
     pub(super) seq: u32,
-    /// When it should leave.
+    /// The scheduled send time.
     pub(super) intended_ns: u64,
 }
 
@@ -44,9 +44,9 @@ pub(super) struct Publishing {
     publishers: u16,
     answered: bool,
     slots: Vec<Slot>,
-    /// Open loop: how many messages this worker has been due to send.
+    /// Open loop: the number of this worker's messages that have become due.
     due: u64,
-    /// Closed loop: publishers that may send, once per free place.
+    /// Closed loop: publishers that may send, with one entry per free window slot.
     free: VecDeque<usize>,
     published: u64,
     slip: Latency,
@@ -61,10 +61,10 @@ pub(super) struct Publishing {
 #[derive(Debug)]
 struct Slot {
     publisher: u16,
-    /// Members of this worker in its room.
+    /// The number of this worker's members in the publisher's room.
     audience: u32,
     sent: u32,
-    /// Consecutive messages; the first one is not done.
+    /// Messages with consecutive sequence numbers, starting at the oldest unreleased one.
     flying: VecDeque<Flying>,
     refused: Vec<u32>,
     position: Option<(String, u64)>,
@@ -75,14 +75,14 @@ struct Flying {
     seq: u32,
     intended_ns: u64,
     unanswered: bool,
-    /// Members that still have to get it; 0 in an open loop, which does not wait for them.
+    /// Members that have not received the message yet; 0 in an open loop, which does not wait for them.
     awaited: u32,
     released: bool,
 }
 
 impl Publishing {
-    /// The publishers of the worker that `spec` names; `audience` counts its members in a room, `answered` says whether
-    /// publishes get answers. Nothing is due before [`Publishing::start`].
+    /// Creates the state for this worker's publishers. `audience` gives the worker's member count in a room, and
+    /// `acked` is whether publishes are acked. Nothing is due before [`Publishing::start`].
     pub(super) fn new(spec: &Spec, phase: Phase, answered: bool, audience: impl Fn(u32) -> u32) -> Publishing {
         let own = (0..spec.publishers).filter(|id| u32::from(*id) % spec.workers == spec.worker);
         let slot = |publisher| Slot {
@@ -120,20 +120,20 @@ impl Publishing {
         self.start_ns = start_ns;
         self.end_ns = start_ns.saturating_add(self.phase.duration_ns);
         if let Pace::Closed { outstanding } = self.phase.pace {
-            // A publisher that nobody here hears and nobody answers has nothing to be paced by, so it stays silent.
+            // A publisher with neither acks nor local members has no feedback to pace it, so it does not publish.
             let paced: Vec<usize> =
                 (0..self.slots.len()).filter(|slot| self.answered || self.slots[*slot].audience > 0).collect();
             self.free = (0..outstanding).flat_map(|_| paced.iter().copied()).collect();
         }
     }
 
-    /// Nothing more is due after `now`.
+    /// Ends the schedule at `now_ns`.
     pub(super) fn halt(&mut self, now_ns: u64) {
         self.start_ns = self.start_ns.min(now_ns);
         self.end_ns = self.end_ns.min(now_ns);
     }
 
-    /// When nothing more is due.
+    /// The end of the schedule.
     pub(super) fn end_ns(&self) -> u64 {
         self.end_ns
     }
@@ -148,7 +148,7 @@ impl Publishing {
         matches!(self.phase.pace, Pace::Closed { .. })
     }
 
-    /// When [`Publishing::poll_publish`] will have something; `u64::MAX` if only an answer or delivery can bring it.
+    /// When [`Publishing::poll_publish`] next returns a message; `u64::MAX` if none is scheduled.
     pub(super) fn next_due(&self) -> u64 {
         let due = match self.phase.pace {
             Pace::Open { per_second } => self.next_scheduled(per_second).map_or(u64::MAX, |(_, due)| due),
@@ -185,7 +185,8 @@ impl Publishing {
         Some(publication)
     }
 
-    /// A message could not be sent: its publisher has gone. Nobody is owed it, and in a closed loop its place stays empty.
+    /// Records a message that could not be sent because its publisher is disconnected. Members are not expected to
+    /// receive it, and a closed loop does not reuse its window slot.
     pub(super) fn handle_unsent(&mut self, publication: &Publication) {
         let Some(entry) = self.slots.get_mut(publication.slot) else { return };
         if let Some(flying) = entry.find(publication.seq) {
@@ -196,7 +197,7 @@ impl Publishing {
         self.unanswered += 1;
     }
 
-    /// The server answered publisher `slot` about message `seq`.
+    /// Handles the ack of message `seq` from the publisher at `index`.
     pub(super) fn handle_answer(&mut self, slot: usize, seq: u64, answer: Answer, now_ns: u64) {
         let Some(entry) = self.slots.get_mut(slot) else { return };
         let Some(flying) = u32::try_from(seq).ok().and_then(|seq| entry.find(seq)) else { return };
@@ -229,7 +230,7 @@ impl Publishing {
         }
     }
 
-    /// Gives up what has been on the way for too long.
+    /// Abandons closed-loop messages that have been in flight for [`STALL_NS`].
     pub(super) fn handle_timeout(&mut self, now_ns: u64) {
         if !self.awaits_deliveries() {
             return;
@@ -248,14 +249,14 @@ impl Publishing {
         }
     }
 
-    /// Whether the phase has ended and nothing is waited for any more.
+    /// Whether the phase has ended and all in-flight messages have completed or timed out.
     pub(super) fn is_finished(&self, now_ns: u64) -> bool {
         let ended = now_ns >= self.end_ns;
         let patience = self.end_ns.saturating_add(ANSWER_PATIENCE_NS);
         ended && (now_ns >= patience || self.slots.iter().all(|slot| slot.flying.is_empty()))
     }
 
-    /// The books of the phase, at `now_ns`. `cpu_ns` and `delivered` are the worker's own figures since the start.
+    /// Returns the results of the phase. `cpu_ns` and `delivered` are the worker's totals since the phase started.
     pub(super) fn finish(mut self, cpu_ns: u64, delivered: u64, now_ns: u64) -> Published {
         for slot in 0..self.slots.len() {
             while !self.slots[slot].flying.is_empty() {
@@ -282,7 +283,7 @@ impl Publishing {
         }
     }
 
-    /// Publisher and time of the next message of the open-loop schedule; at no rate there is none.
+    /// The publisher and due time of the next open-loop message; `None` if the rate is 0.
     fn next_scheduled(&self, per_second: f64) -> Option<(usize, u64)> {
         if per_second <= 0.0 {
             return None;
@@ -311,7 +312,7 @@ impl Publishing {
         }
     }
 
-    /// The oldest message of `slot` will not be answered: nobody knows whether members are owed it.
+    /// Stops waiting for the ack of a publisher's oldest message. Its fate is unknown, so members need not receive it.
     fn give_up_answer(&mut self, slot: usize) {
         let entry = &mut self.slots[slot];
         let Some(oldest) = entry.flying.front_mut() else { return };
@@ -355,7 +356,7 @@ impl Flying {
     }
 }
 
-/// Schedules are far shorter than the 2^53 nanoseconds (104 days) that a float holds exactly.
+/// Converts seconds to nanoseconds. A float holds them exactly up to 2^53 (104 days), far beyond any schedule.
 #[expect(clippy::cast_possible_truncation, clippy::cast_sign_loss, reason = "positive and far below 2^63")]
 fn nanoseconds(seconds: f64) -> u64 {
     (seconds * 1e9) as u64

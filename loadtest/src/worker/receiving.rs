@@ -1,7 +1,7 @@
-//! What this worker's members received in one phase.
+//! Counts the messages that this worker's members receive in one phase.
 //!
-//! Every message is counted exactly once: delivered (new to its member), duplicated, or foreign. Latency runs from the
-//! intended send time; it is kept apart for members on their publisher's own server and on another one.
+//! Every message is counted exactly once: as delivered (new to its member), duplicated, or foreign. Latency is measured
+//! from the intended send time, separately for members on the publisher's server and on other servers.
 
 use std::collections::BTreeMap;
 
@@ -12,37 +12,37 @@ use crate::stats::Latency;
 use crate::tracker::{Sighting, Tracker};
 use crate::wire::{Account, Moves, Settled, SlowReaders, Spec};
 
-/// Messages of one publisher whose slowest delivery is remembered.
+/// Maximum number of messages per publisher whose slowest delivery is recorded.
 const SLOWEST_MAX: u32 = 1_000_000;
 
-/// Where a member is.
+/// A client's room and server.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Seat {
-    /// Its room.
+    /// The room's index.
     pub(super) room: u32,
-    /// Its server.
+    /// The server's index among the targets.
     pub(super) target: usize,
-    /// Whether it reads too slowly to be counted with the others.
+    /// Whether the member is a slow reader, which is counted separately.
     pub(super) slow: bool,
 }
 
-/// How every notice of Starling about other members begins, behind packet type and namespace.
+/// The start of Starling's presence notifications, after the packet type and namespace.
 const NOTICE: &[u8] = b"[\"room:";
 
-/// What the worker itself knows about its members at the end of a phase.
+/// A worker's member counts at the end of a phase.
 #[derive(Debug)]
 pub(super) struct Presence {
-    /// Members that were there at the beginning.
+    /// Members that were joined at the start.
     pub(super) present: u32,
-    /// Members that should have been there at the end and were not.
+    /// Members that should have been joined at the end but were not.
     pub(super) away: u32,
-    /// How many read slowly.
+    /// The number of slow readers.
     pub(super) slow: u32,
-    /// Who came and went.
+    /// Churn and reconnects.
     pub(super) moves: Moves,
 }
 
-/// The receiving half of a phase.
+/// Delivery counters and latencies for one phase.
 #[derive(Debug)]
 pub(super) struct Receiving {
     run: Option<u32>,
@@ -84,7 +84,7 @@ impl Receiving {
         }
     }
 
-    /// Takes an event packet that reached the member at `seat` at `now_ns`. The marker, if this was a new message.
+    /// Counts an event packet that a member received at `now_ns`. Returns its marker if the message was new.
     pub(super) fn handle_message(
         &mut self,
         spec: &Spec,
@@ -93,7 +93,7 @@ impl Receiving {
         packet: &[u8],
         now_ns: u64,
     ) -> Option<Marker> {
-        // It may read what was sent long ago, in an earlier phase.
+        // A slow reader may still be reading messages of an earlier phase.
         if seat.slow {
             self.slow.delivered += 1;
             return None;
@@ -128,12 +128,12 @@ impl Receiving {
         Some(marker)
     }
 
-    /// The connection of a member or publisher that was there is over, and nobody here wanted that.
+    /// Counts an unexpected disconnect of a member or publisher.
     pub(super) fn handle_disconnect(&mut self, seat: Seat) {
         *(if seat.slow { &mut self.slow.cut } else { &mut self.disconnects }) += 1;
     }
 
-    /// The phase that is counted, if any.
+    /// The id of the current phase, if any.
     pub(super) fn run(&self) -> Option<u32> {
         self.run
     }
@@ -143,27 +143,28 @@ impl Receiving {
         self.delivered
     }
 
-    /// Messages so far that were not new.
+    /// Duplicates so far.
     pub(super) fn duplicated(&self) -> u64 {
         self.duplicated
     }
 
-    /// Messages so far that came late.
+    /// Out-of-order messages so far.
     pub(super) fn reordered(&self) -> u64 {
         self.reordered
     }
 
-    /// When the last message of this run came.
+    /// When the last message of this phase arrived.
     pub(super) fn last_ns(&self) -> u64 {
         self.last_ns
     }
 
-    /// Latencies since this was last asked; empty in a closed loop, where they measure only the queue it makes.
+    /// Takes the latencies since the previous call. Empty in a closed loop, where latency only reflects the window
+    /// size.
     pub(super) fn take_recent(&mut self) -> Latency {
         std::mem::replace(&mut self.recent, Latency::new())
     }
 
-    /// The books of the phase, given everyone who stayed and what was sent.
+    /// Returns the results of the phase, comparing each member that `stayed` with what the publishers sent.
     pub(super) fn settle<'a>(
         self,
         spec: &Spec,
@@ -218,7 +219,7 @@ impl Receiving {
     }
 }
 
-/// How many messages the member at `seat` is still owed.
+/// The number of expected messages that a member has not received.
 pub(super) fn owed(spec: &Spec, seat: Seat, tracker: &Tracker, accounts: &[Account]) -> u64 {
     let of_room = accounts.iter().filter(|account| spec.room_of_publisher(account.publisher) == seat.room);
     of_room.map(|account| tracker.lost(spec.rank_in_room(account.publisher), account.sent, &account.refused)).sum()

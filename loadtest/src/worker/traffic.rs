@@ -1,4 +1,4 @@
-//! What moves: reading sockets, publishing what is due, and the end of a connection.
+//! A worker's socket I/O: reading, publishing due messages, and handling connects and disconnects.
 
 use rustix::event::epoll::EventFlags;
 
@@ -10,7 +10,7 @@ use crate::clock;
 use crate::marker::Marker;
 
 impl Worker {
-    /// A socket has something to read, room to write, or an end.
+    /// Handles an epoll event for one of a peer's sockets.
     pub(super) fn handle_ready(&mut self, index: usize, channel: Channel, flags: EventFlags) {
         let Some(peer) = self.peers.get(index).filter(|peer| peer.state != State::Away) else { return };
         let ending = flags.intersects(EventFlags::RDHUP | EventFlags::HUP | EventFlags::ERR);
@@ -21,7 +21,7 @@ impl Worker {
         }
     }
 
-    /// Lets slow readers have what they take in `elapsed_ns`.
+    /// Lets each slow reader read its byte budget for `elapsed_ns`.
     pub(super) fn read_slowly(&mut self, elapsed_ns: u64) {
         let Some(slow) = self.spec.slow.filter(|slow| slow.bytes_per_second > 0) else { return };
         let bytes = (u64::from(slow.bytes_per_second) * elapsed_ns / 1_000_000_000).max(1);
@@ -59,7 +59,7 @@ impl Worker {
         }
     }
 
-    /// Sends everything whose time has come.
+    /// Publishes all messages that are due.
     pub(super) fn publish_due(&mut self) {
         let Some(publishing) = &self.publishing else { return };
         if publishing.next_due() == u64::MAX {
@@ -73,8 +73,8 @@ impl Worker {
         }
     }
 
-    /// A connection has ended or could not be made: whoever was to come by plan tries again while the ramp lasts, everybody
-    /// else by the habits of clients.
+    /// Handles a lost connection or failed attempt. The ramp retries the peers it is adding; all others follow the
+    /// reconnect policy.
     pub(super) fn handle_gone(&mut self, index: usize, why: &str, now_ns: u64) {
         let Some(peer) = self.peers.get_mut(index).filter(|peer| peer.state != State::Away) else { return };
         if peer.state == State::Ready {
@@ -83,9 +83,9 @@ impl Worker {
             peer.lose(now_ns);
             return self.turnover.handle_lost(index, 0, now_ns);
         }
-        // What it could come back with is kept for the next attempt.
+        // Keep the recovery state for the next attempt.
         peer.fail();
-        // A balancer deals the clients of a server that is gone out over the others.
+        // Spread the clients of a failed server over the other servers, as a load balancer would.
         let targets = self.spec.targets.len().max(1);
         let next = (peer.seat.target + 1 + index % (targets - 1).max(1)) % targets;
         match (peer.reason, &mut self.growth) {

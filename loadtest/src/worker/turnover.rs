@@ -1,8 +1,8 @@
-//! Who goes and who comes back while messages are published, as a value: churn, a storm, and clients that reconnect.
+//! The sans-I/O schedule of churn, disconnect storms and reconnects.
 //!
-//! - Stays are exponential, as of people who do not know of each other: at any time the next one to go may be anybody.
-//! - Whoever is lost comes back by the rules of [`Reconnect`], also between measurements.
-//! - Peers are numbered as in the worker; whether one is there, the worker knows.
+//! - Session lengths are exponentially distributed, so every member is equally likely to leave next.
+//! - Disconnected peers reconnect according to [`Reconnect`], also between measurements.
+//! - Peers are identified by their index in the worker, which tracks their connection state.
 
 use std::cmp::Reverse;
 use std::collections::BinaryHeap;
@@ -11,30 +11,30 @@ use crate::habits::{Reconnect, Storm};
 use crate::stats::Latency;
 use crate::wire::{Moves, Spec};
 
-/// What to do now.
+/// An action that the churn schedule requires of the worker.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Move {
-    /// Somebody goes for good and somebody else takes the place.
+    /// Replace a random member with a new one.
     Replace,
-    /// The storm breaks connections; ask [`Turnover::is_struck`] for each.
+    /// Start the disconnect storm: call [`Turnover::storm_hits`] for each member.
     Strike,
-    /// This peer tries to connect again.
+    /// Reconnect this peer.
     Return(usize),
 }
 
-/// See the module.
+/// One worker's churn, storm and reconnect schedule, with its statistics.
 #[derive(Debug)]
 pub(super) struct Turnover {
     churn_s: Option<f64>,
     storm: Option<Storm>,
     reconnect: Reconnect,
     random: fastrand::Rng,
-    /// Until when people go; nobody does before the first phase.
+    /// When churn stops; 0 before the first phase.
     end_ns: u64,
     next_leave_ns: u64,
     storm_ns: u64,
     away: BinaryHeap<Reverse<(u64, usize)>>,
-    /// When the last of them set out.
+    /// When the latest replacement or reconnect started.
     last_ns: u64,
     moves: Moves,
 }
@@ -45,7 +45,7 @@ fn no_moves() -> Moves {
 }
 
 impl Turnover {
-    /// The habits of the members that `spec` describes.
+    /// Creates an empty schedule with the churn, storm and reconnect settings of `spec`.
     pub(super) fn new(spec: &Spec) -> Turnover {
         Turnover {
             churn_s: spec.churn_s,
@@ -61,7 +61,7 @@ impl Turnover {
         }
     }
 
-    /// A phase with so many members here is published from `start_ns` to `end_ns`.
+    /// Schedules churn and the storm for a phase with `members` members in this worker.
     pub(super) fn start(&mut self, members: u32, start_ns: u64, end_ns: u64) {
         self.end_ns = end_ns;
         self.storm_ns = self
@@ -71,19 +71,19 @@ impl Turnover {
         self.plan_leave(members);
     }
 
-    /// Nobody goes any more.
+    /// Stops churn and cancels the storm. Reconnects continue.
     pub(super) fn halt(&mut self) {
         self.end_ns = 0;
     }
 
-    /// When [`Turnover::poll_move`] will have something.
+    /// When [`Turnover::poll_move`] next returns an action.
     pub(super) fn next_due(&self) -> u64 {
         let within = |due: u64| if due < self.end_ns { due } else { u64::MAX };
         let back = self.away.peek().map_or(u64::MAX, |Reverse((due, _))| *due);
         within(self.next_leave_ns).min(within(self.storm_ns)).min(back)
     }
 
-    /// The next thing to do, if one is due at `now_ns`, with so many members here.
+    /// The next action, if one is due at `now_ns`. `members` is this worker's member count.
     pub(super) fn poll_move(&mut self, members: u32, now_ns: u64) -> Option<Move> {
         if self.next_due() > now_ns {
             return None;
@@ -101,12 +101,12 @@ impl Turnover {
         self.away.pop().map(|Reverse((_, peer))| Move::Return(peer))
     }
 
-    /// When somebody last set out to connect.
+    /// When the latest replacement or reconnect started.
     pub(super) fn last_ns(&self) -> u64 {
         self.last_ns
     }
 
-    /// Whether the storm hits the next member.
+    /// Decides randomly whether the storm disconnects the next member, and counts it if so.
     pub(super) fn is_struck(&mut self) -> bool {
         let point = self.random.f64();
         let struck = self.storm.is_some_and(|storm| storm.hits(point));
@@ -114,17 +114,17 @@ impl Turnover {
         struck
     }
 
-    /// Some number below `members`.
+    /// A random index below `members`.
     pub(super) fn pick(&mut self, members: usize) -> usize {
         self.random.usize(0..members.max(1))
     }
 
-    /// A member has gone for good, and another one comes for it at once.
+    /// Counts a member that was replaced.
     pub(super) fn handle_replaced(&mut self) {
         self.moves.left += 1;
     }
 
-    /// The connection of `peer` is over, after so many attempts to have it again.
+    /// Schedules a reconnect for `peer` after `attempts` failed attempts.
     pub(super) fn handle_lost(&mut self, peer: usize, attempts: u32, now_ns: u64) {
         self.moves.failed += u64::from(attempts > 0);
         if let Some(pause) = self.reconnect.pause(attempts, self.random.f64()) {
@@ -132,12 +132,12 @@ impl Turnover {
         }
     }
 
-    /// Somebody's namespace was connected after `elapsed_ns`.
+    /// Records that a peer connected to its namespace after `elapsed_ns`.
     pub(super) fn handle_connected(&mut self, elapsed_ns: u64) {
         self.moves.connect.record_ns(elapsed_ns);
     }
 
-    /// Somebody joined `elapsed_ns` after asking; who was lost had been so for `lost_ns`.
+    /// Records a join that was acked after `elapsed_ns`. `lost_ns` is the downtime of a reconnecting member.
     pub(super) fn handle_joined(&mut self, elapsed_ns: u64, lost_ns: Option<u64>) {
         self.moves.join.record_ns(elapsed_ns);
         if let Some(lost_ns) = lost_ns {
@@ -146,19 +146,19 @@ impl Turnover {
         }
     }
 
-    /// Somebody who had been lost for `lost_ns` has the session back, room and all.
+    /// Records a session that was recovered after `lost_ns` of downtime.
     pub(super) fn handle_recovered(&mut self, lost_ns: u64) {
         self.moves.recovered += 1;
         self.moves.returned += 1;
         self.moves.reconnect.record_ns(lost_ns);
     }
 
-    /// Everything since this was last asked.
+    /// Takes the statistics collected since the previous call.
     pub(super) fn take_moves(&mut self) -> Moves {
         std::mem::replace(&mut self.moves, no_moves())
     }
 
-    /// With every member staying `churn_s` on average, one of them goes after this part of it.
+    /// Schedules the next departure, at an exponentially distributed interval with mean `churn_s / members`.
     fn plan_leave(&mut self, members: u32) {
         let Some(stay_s) = self.churn_s.filter(|_| members > 0) else {
             self.next_leave_ns = u64::MAX;
@@ -169,7 +169,7 @@ impl Turnover {
     }
 }
 
-#[expect(clippy::cast_possible_truncation, clippy::cast_sign_loss, reason = "the conversion saturates, which is meant")]
+#[expect(clippy::cast_possible_truncation, clippy::cast_sign_loss, reason = "saturation is intended")]
 fn nanoseconds(seconds: f64) -> u64 {
     (seconds * 1e9) as u64
 }

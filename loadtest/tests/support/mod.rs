@@ -1,7 +1,7 @@
-//! A tiny room server that can be told to do wrong, one thread per connection.
+//! A minimal room server with fault injection, using one thread per connection.
 //!
-//! It speaks what the load test needs of Socket.IO over WebSocket: open, connect, `room:join`, `room:publish` (or `join`
-//! and `publish`), and acks. What it does with the n-th message of a publisher is its [`Fault`].
+//! It implements the part of Socket.IO over WebSocket that the load test needs: open, connect, `room:join`,
+//! `room:publish` (or `join` and `publish`), and acks. A [`Fault`] selects how it misbehaves.
 
 use std::io::{Read as _, Write as _};
 use std::net::{SocketAddr, TcpListener, TcpStream};
@@ -12,26 +12,26 @@ use std::time::{Duration, Instant};
 use protocol::engine::frame::put_text;
 use serde_json::{Value, json};
 
-/// What the server does wrong.
+/// The fault to inject.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Fault {
-    /// Nothing.
+    /// The server behaves correctly.
     None,
     /// The first member misses message 3.
     Lose,
     /// The first member gets message 3 twice.
     Duplicate,
-    /// The first member gets messages 3 and 4 the wrong way round.
+    /// The first member receives message 4 before message 3.
     Swap,
-    /// Message 3 is refused, and nobody gets it.
+    /// Message 3 is refused and not delivered.
     Refuse,
     /// Message 3 has the offset of message 1.
     OffsetBack,
-    /// The first member is cut at message 3.
+    /// The first member is disconnected at message 3.
     Cut,
-    /// Message 3 is never answered, and nobody gets it.
+    /// Message 3 is neither acked nor delivered.
     Silence,
-    /// With message 3 the first member gets the first message of all again.
+    /// After message 3, the first member receives the server's very first message again.
     Replay,
     /// Every connection is refused.
     RefuseConnect,
@@ -43,9 +43,9 @@ pub(crate) enum Fault {
     MembersOnly,
 }
 
-/// The message that the fault hits.
+/// The sequence number of the message that the fault affects.
 const HIT: u64 = 3;
-/// What [`Fault::Overload`] takes in how long.
+/// The rate limit of [`Fault::Overload`]: messages per time window.
 const BUSY: (usize, Duration) = (10, Duration::from_millis(250));
 
 struct Room {
@@ -53,9 +53,9 @@ struct Room {
     offset: u64,
     /// Held back for the first member, when two messages are to be swapped.
     held: Option<Vec<u8>>,
-    /// The frame of the first message of all.
+    /// The frame of the server's very first message.
     first: Option<Vec<u8>>,
-    /// When the last messages came.
+    /// Arrival times of recent messages, for the rate limit.
     recent: Vec<Instant>,
 }
 
@@ -87,7 +87,7 @@ fn serve_one(mut stream: TcpStream, fault: Fault, room: &Mutex<Room>) -> Option<
         let packet = read_packet(&mut stream)?;
         if packet == "40" {
             say(&mut stream, r#"40{"sid":"s"}"#)?;
-            // A heartbeat right away: a client that did not answer it would be noticed below.
+            // Send a ping immediately, to exercise the client's heartbeat handling.
             say(&mut stream, "2")?;
         } else if packet != "3" && fault != Fault::IgnoreJoins {
             handle_event(&mut stream, &packet, fault, room)?;
@@ -125,12 +125,12 @@ fn handle_event(stream: &mut TcpStream, packet: &str, fault: Fault, room: &Mutex
     }
 }
 
-/// Sends a message to the members as far as the fault allows; the answer, null for none.
+/// Delivers a message to the members, subject to the fault. Returns the ack, or null for no ack.
 fn publish(room: &mut Room, payload: &str, fault: Fault) -> Option<Value> {
     // The marker is `~#`, run (8), publisher (4), sequence number (8).
     let seq = u64::from_str_radix(payload.get(14..22)?, 16).ok()?;
     let hit = seq == HIT;
-    #[expect(clippy::disallowed_methods, reason = "a server that is too slow is so in real time")]
+    #[expect(clippy::disallowed_methods, reason = "the rate limit must use real time")]
     let now = Instant::now();
     room.recent.retain(|at| now.duration_since(*at) < BUSY.1);
     let busy = fault == Fault::Overload && room.recent.len() >= BUSY.0;
@@ -152,7 +152,7 @@ fn publish(room: &mut Room, payload: &str, fault: Fault) -> Option<Value> {
     let oldest = room.first.get_or_insert_with(|| frame.clone()).clone();
     let mut first = true;
     for member in &mut room.members {
-        // A member that has gone is not this server's business.
+        // Write errors from disconnected members are ignored.
         let _ = match (fault, std::mem::take(&mut first) && hit) {
             (Fault::Lose, true) => Ok(()),
             (Fault::Duplicate, true) => member.write_all(&frame).and_then(|()| member.write_all(&frame)),
@@ -190,7 +190,7 @@ fn read_head(stream: &mut TcpStream) -> Option<()> {
     Some(())
 }
 
-/// One masked text frame.
+/// Reads one masked text frame.
 fn read_packet(stream: &mut TcpStream) -> Option<String> {
     let mut head = [0; 2];
     stream.read_exact(&mut head).ok()?;

@@ -1,4 +1,4 @@
-//! The schedule and the books of publishers, without a socket.
+//! Tests the publish schedule and ack accounting without sockets.
 
 use super::*;
 
@@ -18,7 +18,7 @@ fn open(publishers: u16, per_second: f64) -> Publishing {
     publishing
 }
 
-/// One publisher, three members.
+/// A closed loop with one publisher and three members.
 fn closed(outstanding: u32, answered: bool) -> Publishing {
     let mut publishing = Publishing::new(&spec(1, 0, 1), phase(Pace::Closed { outstanding }, 10), answered, |_| 3);
     publishing.start(0);
@@ -108,7 +108,7 @@ fn a_closed_loop_waits_for_the_answer_and_for_every_member() {
     publishing.handle_delivery(0, 0);
     assert_eq!(due(&mut publishing, 8), [(0, 2, 8)]);
     (0..3).for_each(|_| publishing.handle_delivery(0, 1));
-    assert_eq!(due(&mut publishing, 9), [], "the answer is missing");
+    assert_eq!(due(&mut publishing, 9), [], "the ack is missing");
     publishing.handle_answer(0, 1, yes(2), 9);
     assert_eq!(due(&mut publishing, 10), [(0, 3, 10)]);
 }
@@ -175,7 +175,7 @@ fn a_lost_message_stalls_a_closed_loop_only_for_a_while() {
     publishing.handle_timeout(STALL_NS);
     assert_eq!(due(&mut publishing, STALL_NS), [(0, 1, STALL_NS)]);
     let published = publishing.finish(0, 0, STALL_NS);
-    assert_eq!((published.stalls, published.unanswered), (1, 1), "the second one has no answer");
+    assert_eq!((published.stalls, published.unanswered), (1, 1), "the second message was not acked");
 }
 
 #[test]

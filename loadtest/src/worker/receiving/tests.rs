@@ -1,4 +1,4 @@
-//! What counts as received, by whom, and how long it took.
+//! Tests how received messages are classified and timed.
 
 use super::*;
 use crate::worker::tests::spec;
@@ -21,7 +21,7 @@ impl Member {
         Member { spec, seat, tracker, receiving: Receiving::new(Some(RUN), true) }
     }
 
-    /// Receives the message at 5 ms that was meant to be sent at 1 ms; whether it was new.
+    /// Receives at 5 ms a message scheduled for 1 ms. Returns whether it was new.
     fn receive(&mut self, run: u32, publisher: u16, seq: u32) -> bool {
         let mut packet = b"42[\"m\",\"".to_vec();
         Marker { run, publisher, seq, intended_ns: 1_000_000 }.put(&mut packet, 64);
