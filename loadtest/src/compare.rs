@@ -9,10 +9,10 @@ use std::path::PathBuf;
 
 use serde_json::Value;
 
-use crate::report::{FileError, Written, count};
+use crate::report::{FileError, JsonReport, count};
 
 /// Number of time windows that a measurement is split into.
-const PIECES: usize = 5;
+const WINDOWS: usize = 5;
 
 /// Arguments of `compare`.
 #[derive(Clone, Debug, clap::Args)]
@@ -26,21 +26,21 @@ pub(crate) struct CompareArgs {
 }
 
 /// A compared metric.
-struct Figure {
+struct Metric {
     name: &'static str,
     /// Extracts the metric from one second of the timeline.
-    of: fn(&Value) -> Option<f64>,
+    extract: fn(&Value) -> Option<f64>,
     more_is_better: bool,
 }
 
-const FIGURES: [Figure; 5] = [
-    Figure { name: "deliveries/s", of: |second| second["delivered"].as_f64(), more_is_better: true },
-    Figure { name: "latency p50, ms", of: |second| second["p50_ms"].as_f64(), more_is_better: false },
-    Figure { name: "latency p99, ms", of: |second| second["p99_ms"].as_f64(), more_is_better: false },
-    Figure { name: "server CPU-s per million deliveries", of: cpu_per_million, more_is_better: false },
-    Figure {
+const METRICS: [Metric; 5] = [
+    Metric { name: "deliveries/s", extract: |second| second["delivered"].as_f64(), more_is_better: true },
+    Metric { name: "latency p50, ms", extract: |second| second["p50_ms"].as_f64(), more_is_better: false },
+    Metric { name: "latency p99, ms", extract: |second| second["p99_ms"].as_f64(), more_is_better: false },
+    Metric { name: "server CPU-s per million deliveries", extract: cpu_per_million, more_is_better: false },
+    Metric {
         name: "server memory, MiB",
-        of: |second| Some(nodes(second, "rss_bytes")? / 1048576.0),
+        extract: |second| Some(sum_over_nodes(second, "rss_bytes")? / 1048576.0),
         more_is_better: false,
     },
 ];
@@ -62,7 +62,7 @@ enum Change {
 /// A report cannot be read, or there is nothing to compare.
 pub(crate) fn command(args: &CompareArgs) -> anyhow::Result<bool> {
     anyhow::ensure!(args.reports.len().is_multiple_of(2), "reports come in pairs: BEFORE AFTER");
-    let read = |path: &PathBuf| Written::read(path).map(|report| report.value);
+    let read = |path: &PathBuf| JsonReport::read(path).map(|report| report.value);
     let reports = args.reports.iter().map(read).collect::<Result<Vec<Value>, FileError>>()?;
     let side = |first: usize| reports.iter().skip(first).step_by(2).collect::<Vec<_>>();
     let (before, after) = (side(0), side(1));
@@ -71,37 +71,39 @@ pub(crate) fn command(args: &CompareArgs) -> anyhow::Result<bool> {
     }
     let steps = before.iter().chain(&after).map(|report| steps(report).len()).min().unwrap_or(0);
     anyhow::ensure!(steps > 0, "a report without a measurement cannot be compared");
-    let mut held = true;
+    let mut passed = true;
     for step in 0..steps {
-        println!("{} members", count(steps_of(before[0], step)["members"].as_f64().unwrap_or_default()));
-        for figure in &FIGURES {
-            held &= print_figure(figure, &before, &after, step, args.fail_over);
+        println!("{} members", count(step_at(before[0], step)["members"].as_f64().unwrap_or_default()));
+        for metric in &METRICS {
+            passed &= print_metric(metric, &before, &after, step, args.fail_over);
         }
         for fault in FAULTS {
             let sum =
-                |side: &[&Value]| side.iter().filter_map(|report| steps_of(report, step)[fault].as_u64()).sum::<u64>();
+                |side: &[&Value]| side.iter().filter_map(|report| step_at(report, step)[fault].as_u64()).sum::<u64>();
             let (was, is) = (sum(&before), sum(&after));
             if was + is > 0 {
                 println!("  {fault:<36} {was:>12} {is:>12}");
-                held &= args.fail_over.is_none() || is <= was;
+                passed &= args.fail_over.is_none() || is <= was;
             }
         }
     }
-    Ok(held)
+    Ok(passed)
 }
 
-fn print_figure(figure: &Figure, before: &[&Value], after: &[&Value], step: usize, fail_over: Option<f64>) -> bool {
-    let all = |side: &[&Value]| side.iter().flat_map(|report| pieces(report, step, figure.of)).collect::<Vec<f64>>();
+fn print_metric(metric: &Metric, before: &[&Value], after: &[&Value], step: usize, fail_over: Option<f64>) -> bool {
+    let all = |side: &[&Value]| {
+        side.iter().flat_map(|report| window_medians(report, step, metric.extract)).collect::<Vec<f64>>()
+    };
     let (mut was, mut is) = (all(before), all(after));
     let (Some(then), Some(now)) = (median(&mut was), median(&mut is)) else { return true };
     let percent = (now - then) / then.abs().max(1e-9) * 100.0;
-    let change = change(&was, &is, figure.more_is_better);
+    let change = change(&was, &is, metric.more_is_better);
     let verdict = match change {
         Change::Better => "better",
         Change::Worse => "worse",
         Change::Noise => "noise",
     };
-    println!("  {:<36} {:>12} {:>12} {percent:>+8.1} %  {verdict}", figure.name, short(then), short(now));
+    println!("  {:<36} {:>12} {:>12} {percent:>+8.1} %  {verdict}", metric.name, short(then), short(now));
     change != Change::Worse || fail_over.is_none_or(|most| percent.abs() <= most)
 }
 
@@ -120,15 +122,15 @@ fn change(before: &[f64], after: &[f64], more_is_better: bool) -> Change {
 }
 
 /// The median of each time window of a step.
-fn pieces(report: &Value, step: usize, of: fn(&Value) -> Option<f64>) -> Vec<f64> {
-    let span = &steps_of(report, step)["span_s"];
+fn window_medians(report: &Value, step: usize, of: fn(&Value) -> Option<f64>) -> Vec<f64> {
+    let span = &step_at(report, step)["span_s"];
     let (begin, end) = (span[0].as_f64().unwrap_or(0.0), span[1].as_f64().unwrap_or(0.0));
     // Skip the first second, which partly precedes the measurement.
     let within = |second: &&Value| second["at_s"].as_f64().is_some_and(|at| at > begin + 1.0 && at <= end);
     let seconds = report["timeline"]["seconds"].as_array().into_iter().flatten();
     let values: Vec<f64> = seconds.filter(within).filter_map(of).collect();
-    let size = values.len().div_ceil(PIECES).max(1);
-    values.chunks(size).filter_map(|piece| median(&mut piece.to_vec())).collect()
+    let size = values.len().div_ceil(WINDOWS).max(1);
+    values.chunks(size).filter_map(|window| median(&mut window.to_vec())).collect()
 }
 
 /// Sorts `values` and returns their median.
@@ -137,20 +139,20 @@ fn median(values: &mut [f64]) -> Option<f64> {
     values.get(values.len() / 2).copied()
 }
 
-fn nodes(second: &Value, name: &str) -> Option<f64> {
+fn sum_over_nodes(second: &Value, name: &str) -> Option<f64> {
     second["nodes"].as_array()?.iter().filter_map(|node| node[name].as_f64()).reduce(|sum, value| sum + value)
 }
 
 fn cpu_per_million(second: &Value) -> Option<f64> {
     let delivered = second["delivered"].as_f64().filter(|delivered| *delivered > 0.0)?;
-    Some(nodes(second, "cores")? * 1e6 / delivered)
+    Some(sum_over_nodes(second, "cores")? * 1e6 / delivered)
 }
 
 fn steps(report: &Value) -> &[Value] {
     report["steps"].as_array().map_or(&[], Vec::as_slice)
 }
 
-fn steps_of(report: &Value, step: usize) -> &Value {
+fn step_at(report: &Value, step: usize) -> &Value {
     &report["steps"][step]
 }
 
@@ -181,10 +183,10 @@ mod tests {
         })
     }
 
-    fn judged(before: &Value, after: &Value, more_is_better: bool) -> Change {
+    fn classify(before: &Value, after: &Value, more_is_better: bool) -> Change {
         let sorted = |report| {
-            let mut pieces = pieces(report, 0, FIGURES[0].of);
-            assert_eq!(pieces.len(), PIECES);
+            let mut pieces = window_medians(report, 0, METRICS[0].extract);
+            assert_eq!(pieces.len(), WINDOWS);
             median(&mut pieces);
             pieces
         };
@@ -192,20 +194,23 @@ mod tests {
     }
 
     #[test]
-    fn a_difference_that_both_runs_have_within_them_is_noise() {
+    fn a_difference_within_the_variation_of_the_runs_is_noise() {
         let wobbling = |more: f64| report(move |at| 1000.0 + more + f64::from(at % 8) * 50.0 + f64::from(at) * 10.0);
-        assert_eq!(judged(&wobbling(0.0), &wobbling(30.0), true), Change::Noise);
-        assert_eq!(judged(&wobbling(0.0), &wobbling(900.0), true), Change::Better);
-        assert_eq!(judged(&wobbling(0.0), &wobbling(900.0), false), Change::Worse);
-        assert_eq!(judged(&wobbling(900.0), &wobbling(0.0), true), Change::Worse);
-        assert_eq!(judged(&wobbling(900.0), &wobbling(0.0), false), Change::Better);
+        assert_eq!(classify(&wobbling(0.0), &wobbling(30.0), true), Change::Noise);
+        assert_eq!(classify(&wobbling(0.0), &wobbling(900.0), true), Change::Better);
+        assert_eq!(classify(&wobbling(0.0), &wobbling(900.0), false), Change::Worse);
+        assert_eq!(classify(&wobbling(900.0), &wobbling(0.0), true), Change::Worse);
+        assert_eq!(classify(&wobbling(900.0), &wobbling(0.0), false), Change::Better);
     }
 
     #[test]
     fn only_the_time_of_the_step_counts() {
         let steady = report(|_| 1000.0);
         let noisy_outside = report(|at| if (4..=23).contains(&at) { 1000.0 } else { 9000.0 });
-        assert_eq!(pieces(&steady, 0, FIGURES[0].of), pieces(&noisy_outside, 0, FIGURES[0].of));
+        assert_eq!(
+            window_medians(&steady, 0, METRICS[0].extract),
+            window_medians(&noisy_outside, 0, METRICS[0].extract)
+        );
     }
 
     #[test]
@@ -214,7 +219,7 @@ mod tests {
     }
 
     #[test]
-    fn another_load_is_told() {
+    fn different_load_parameters_are_reported() {
         let with = |rooms| json!({"parameters": {"rooms": rooms, "targets": [rooms]}});
         assert_eq!(different_parameters(&with(1), &with(1)), None);
         assert_eq!(different_parameters(&with(1), &with(2)).unwrap(), "rooms was 1 and is 2");

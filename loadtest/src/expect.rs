@@ -22,14 +22,14 @@ pub(crate) struct Expectation {
     /// The original text, for reports.
     pub(crate) text: String,
     /// The metric that is compared with the bound.
-    pub(crate) figure: Figure,
+    pub(crate) figure: Metric,
     comparison: Comparison,
     bound: f64,
 }
 
 /// A metric that an expectation can refer to.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Figure {
+pub(crate) enum Metric {
     /// A percentile of a distribution, in milliseconds.
     Latency(Series, Quantile),
     /// A count or rate.
@@ -108,7 +108,7 @@ pub(crate) enum ExpectationError {
     NoComparison(String),
     /// The metric name is unknown.
     #[error("unknown metric `{0}`; expected one of {names}", names = names())]
-    UnknownFigure(String),
+    UnknownMetric(String),
     /// The right side is not a number, or has no unit where one is needed.
     #[error("`{0}` has an invalid bound; latencies need a unit such as `50ms`, other metrics are plain numbers")]
     BadBound(String),
@@ -158,13 +158,13 @@ const COUNTERS: [(&str, Counter); 12] = [
 ];
 
 /// Prepends the expectations that `dialect` implies to those the user `requested`.
-pub(crate) fn with_implied(dialect: &Dialect, asked: Vec<Expectation>) -> Vec<Expectation> {
+pub(crate) fn with_implied(dialect: &Dialect, requested: Vec<Expectation>) -> Vec<Expectation> {
     let ordered = matches!(dialect, Dialect::Room | Dialect::Unacked);
     let implied = ALWAYS.into_iter().chain(ORDERED.into_iter().filter(|_| ordered));
     let implied: Vec<Expectation> = implied.filter_map(|text| text.parse().ok()).collect();
     // An explicit expectation such as `lost<10` replaces the implied one for the same metric.
-    let figures: Vec<Figure> = asked.iter().map(|it| it.figure).collect();
-    implied.into_iter().filter(|it| !figures.contains(&it.figure)).chain(asked).collect()
+    let metrics: Vec<Metric> = requested.iter().map(|it| it.figure).collect();
+    implied.into_iter().filter(|it| !metrics.contains(&it.figure)).chain(requested).collect()
 }
 
 impl TryFrom<String> for Expectation {
@@ -195,10 +195,10 @@ impl FromStr for Expectation {
         let found = COMPARISONS.iter().find_map(|(sign, comparison)| Some((text.split_once(sign)?, *comparison)));
         let ((name, bound), comparison) = found.ok_or_else(|| ExpectationError::NoComparison(text.to_owned()))?;
         let name = name.trim();
-        let figure = figure(name).ok_or_else(|| ExpectationError::UnknownFigure(name.to_owned()))?;
+        let figure = metric(name).ok_or_else(|| ExpectationError::UnknownMetric(name.to_owned()))?;
         let bound = match figure {
-            Figure::Latency(..) => milliseconds(bound.trim()),
-            Figure::Count(_) => bound.trim().parse().ok(),
+            Metric::Latency(..) => milliseconds(bound.trim()),
+            Metric::Count(_) => bound.trim().parse().ok(),
         };
         let bound = bound.filter(|bound: &f64| bound.is_finite());
         let bound = bound.ok_or_else(|| ExpectationError::BadBound(text.to_owned()))?;
@@ -212,11 +212,11 @@ impl fmt::Display for Expectation {
     }
 }
 
-fn figure(name: &str) -> Option<Figure> {
+fn metric(name: &str) -> Option<Metric> {
     if let Some((series, quantile)) = name.split_once('.') {
-        return Some(Figure::Latency(named(&SERIES, series)?, named(&QUANTILES, quantile)?));
+        return Some(Metric::Latency(named(&SERIES, series)?, named(&QUANTILES, quantile)?));
     }
-    named(&COUNTERS, name).map(Figure::Count)
+    named(&COUNTERS, name).map(Metric::Count)
 }
 
 fn named<T: Copy>(table: &[(&str, T)], name: &str) -> Option<T> {
@@ -249,7 +249,7 @@ mod tests {
     #[test]
     fn a_latency_bound_is_compared_in_milliseconds() {
         let expectation = parsed("deliver.p99<50ms");
-        assert_eq!(expectation.figure, Figure::Latency(Series::Deliver, Quantile::P99));
+        assert_eq!(expectation.figure, Metric::Latency(Series::Deliver, Quantile::P99));
         assert!(expectation.is_met(Some(49.999)));
         assert!(!expectation.is_met(Some(50.0)));
         assert!(parsed("join.max <= 1.5s").is_met(Some(1500.0)));
@@ -257,7 +257,7 @@ mod tests {
     }
 
     #[test]
-    fn every_comparison_means_what_it_says() {
+    fn every_comparison_operator_works() {
         for (text, met) in [
             ("lost<1", [true, false, false]),
             ("lost<=1", [true, true, false]),
@@ -271,7 +271,7 @@ mod tests {
     }
 
     #[test]
-    fn what_was_not_measured_is_not_met() {
+    fn an_unmeasured_metric_fails_its_expectation() {
         assert!(!parsed("cpu_per_million<1000").is_met(None));
     }
 
@@ -279,22 +279,22 @@ mod tests {
     fn every_name_is_understood_and_named_in_the_help() {
         let help = names();
         for (name, counter) in COUNTERS {
-            assert_eq!(parsed(&format!("{name}==0")).figure, Figure::Count(counter));
+            assert_eq!(parsed(&format!("{name}==0")).figure, Metric::Count(counter));
             assert!(help.contains(name));
         }
         for (name, series) in SERIES {
             for (quantile_name, quantile) in QUANTILES {
                 let expectation = parsed(&format!("{name}.{quantile_name}<1s"));
-                assert_eq!(expectation.figure, Figure::Latency(series, quantile));
+                assert_eq!(expectation.figure, Metric::Latency(series, quantile));
             }
         }
     }
 
     #[test]
-    fn order_is_expected_only_of_who_promises_it_and_what_was_asked_replaces_what_goes_without_saying() {
-        let texts = |dialect: &str, asked: &[&str]| -> Vec<String> {
-            let asked = asked.iter().map(|text| parsed(text)).collect();
-            with_implied(&dialect.parse().unwrap(), asked).iter().map(ToString::to_string).collect()
+    fn implied_expectations_depend_on_the_dialect_and_explicit_ones_replace_them() {
+        let texts = |dialect: &str, requested: &[&str]| -> Vec<String> {
+            let requested = requested.iter().map(|text| parsed(text)).collect();
+            with_implied(&dialect.parse().unwrap(), requested).iter().map(ToString::to_string).collect()
         };
         assert_eq!(texts("emit:join,publish", &[]), ALWAYS);
         let all = texts("room", &["lost<10"]);
@@ -305,8 +305,8 @@ mod tests {
     #[test]
     fn an_expectation_that_cannot_be_checked_is_refused() {
         assert!(matches!("lost".parse::<Expectation>(), Err(ExpectationError::NoComparison(_))));
-        assert!(matches!("found==0".parse::<Expectation>(), Err(ExpectationError::UnknownFigure(_))));
-        assert!(matches!("deliver.p98<1s".parse::<Expectation>(), Err(ExpectationError::UnknownFigure(_))));
+        assert!(matches!("found==0".parse::<Expectation>(), Err(ExpectationError::UnknownMetric(_))));
+        assert!(matches!("deliver.p98<1s".parse::<Expectation>(), Err(ExpectationError::UnknownMetric(_))));
         for bad in ["deliver.p99<50", "deliver.p99<ms", "deliver.p99<-1ms", "lost==none", "lost==", "lost==inf"] {
             assert!(matches!(bad.parse::<Expectation>(), Err(ExpectationError::BadBound(_))), "{bad}");
         }

@@ -20,12 +20,12 @@ use crate::timeline::Second;
 
 const OPEN_METRICS: &str = "application/openmetrics-text; version=1.0.0; charset=utf-8";
 /// Time limit for one scrape. Scrapes are served one at a time, which leaves the file descriptors to the load.
-const PATIENCE: Duration = Duration::from_secs(1);
+const SCRAPE_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Parses the value of `--prometheus`: an address, or `:PORT` for all interfaces.
 pub(crate) fn parse_address(text: &str) -> Result<SocketAddr, String> {
-    let whole = if text.starts_with(':') { format!("0.0.0.0{text}") } else { text.to_owned() };
-    whole.parse().map_err(|_| format!("`{text}` is not an address like 127.0.0.1:9100 or :9100"))
+    let address = if text.starts_with(':') { format!("0.0.0.0{text}") } else { text.to_owned() };
+    address.parse().map_err(|_| format!("`{text}` is not an address like 127.0.0.1:9100 or :9100"))
 }
 
 /// Serves the latest value of `seconds` on every request until the runtime shuts down.
@@ -41,16 +41,16 @@ pub(crate) fn serve(
     Ok(async move {
         loop {
             let Ok((socket, _)) = listener.accept().await else {
-                sleep(PATIENCE).await;
+                sleep(SCRAPE_TIMEOUT).await;
                 continue;
             };
-            let answer = service_fn(|_| {
+            let service = service_fn(|_| {
                 let body = Full::new(Bytes::from(text(&seconds.borrow())));
                 async { Response::builder().header(CONTENT_TYPE, OPEN_METRICS).body(body) }
             });
-            let exchange = http1::Builder::new().keep_alive(false).serve_connection(TokioIo::new(socket), answer);
+            let exchange = http1::Builder::new().keep_alive(false).serve_connection(TokioIo::new(socket), service);
             // A failed scrape is ignored; Prometheus scrapes again at its next interval.
-            let _ = timeout(PATIENCE, exchange).await;
+            let _ = timeout(SCRAPE_TIMEOUT, exchange).await;
         }
     })
 }
@@ -90,12 +90,12 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_second_is_told_in_base_units_and_without_what_it_lacks() {
-        let told = text(&Second { members: 7, p99_ms: Some(250.0), disconnects: 2, ..Second::default() });
+    fn metrics_use_base_units_and_omit_missing_values() {
+        let exported = text(&Second { members: 7, p99_ms: Some(250.0), disconnects: 2, ..Second::default() });
         for line in ["loadtest_members 7.0", "loadtest_deliver_p99_seconds 0.25", "loadtest_disconnects_total 2"] {
-            assert!(told.lines().any(|told| told == line), "{line} is not in {told}");
+            assert!(exported.lines().any(|exported| exported == line), "{line} is not in {exported}");
         }
-        assert!(!told.contains("p50") && told.ends_with("# EOF\n"), "{told}");
+        assert!(!exported.contains("p50") && exported.ends_with("# EOF\n"), "{exported}");
     }
 
     #[test]

@@ -14,7 +14,7 @@ use tokio_util::task::TaskTracker;
 
 use crate::args::RunArgs;
 use crate::coordinator::{Coordinator, Run, RunError};
-use crate::expect::{Expectation, Figure};
+use crate::expect::{Expectation, Metric};
 use crate::plan::Segment;
 use crate::report::{count, machine};
 use crate::settings::Settings;
@@ -25,11 +25,11 @@ use crate::wire::Pace;
 /// The latency expectation that applies if the user gives none.
 const SLO: &str = "deliver.p99<50ms";
 /// The first rate to try if the scenario has no rate.
-const BEGIN: f64 = 10.0;
+const START_RATE: f64 = 10.0;
 /// The search gives up below this many messages per second.
-const LEAST: f64 = 0.1;
+const MIN_RATE: f64 = 0.1;
 /// CPU utilization above which a core, or the whole machine, counts as saturated.
-const FULL: f64 = 0.93;
+const SATURATED: f64 = 0.93;
 
 /// Arguments of `find`.
 #[derive(Clone, Debug, clap::Args)]
@@ -66,8 +66,8 @@ impl FindArgs {
     /// Returns the run arguments with the `--slo` expectations added.
     pub(crate) fn into_run(mut self) -> RunArgs {
         self.run.load.expect.append(&mut self.slo);
-        let asks_time = |it: &Expectation| matches!(it.figure, Figure::Latency(..));
-        if !self.run.load.expect.iter().any(asks_time) {
+        let is_latency = |it: &Expectation| matches!(it.figure, Metric::Latency(..));
+        if !self.run.load.expect.iter().any(is_latency) {
             self.run.load.expect.extend(SLO.parse::<Expectation>());
         }
         self.run
@@ -91,21 +91,21 @@ pub(crate) async fn search(
         let Segment::Ramp { to, over } = segment else { break };
         coordinator.ramp(*to, *over).await?;
     }
-    coordinator.demand_somebody()?;
+    coordinator.require_members()?;
     let begin = match settings.pace {
         Pace::Open { per_second } if per_second > 0.0 => per_second,
-        Pace::Open { .. } | Pace::Closed { .. } => BEGIN,
+        Pace::Open { .. } | Pace::Closed { .. } => START_RATE,
     };
     let mut search = Search::new(begin, within);
     let mut steps: Vec<Step> = Vec::new();
     while let Some(per_second) = search.next() {
-        coordinator.regather().await?;
+        coordinator.await_reconnects().await?;
         let step = coordinator.measure(each, Pace::Open { per_second }).await?;
         if coordinator.is_interrupted() {
             break;
         }
         // Latency is measured from the schedule, so a step that passes despite a late generator is a valid pass.
-        search.handle(step.passes());
+        search.record(step.passes());
         steps.push(step);
     }
     let found = found(&search, &steps);
@@ -115,39 +115,39 @@ pub(crate) async fn search(
 /// State of the search: doubles or halves the rate until the limit is bracketed, then bisects.
 #[derive(Debug)]
 struct Search {
-    now: f64,
+    rate: f64,
     within: f64,
     /// The highest rate that passed.
     good: Option<f64>,
     /// The lowest rate that failed.
     bad: Option<f64>,
     /// Whether the current rate has already failed once.
-    doubted: bool,
+    failed_once: bool,
 }
 
 impl Search {
     fn new(begin: f64, within: f64) -> Search {
-        Search { now: begin, within: within.max(1.01), good: None, bad: None, doubted: false }
+        Search { rate: begin, within: within.max(1.01), good: None, bad: None, failed_once: false }
     }
 
     /// The next rate to try, or `None` when the search is complete.
     fn next(&self) -> Option<f64> {
         let near = matches!((self.good, self.bad), (Some(good), Some(bad)) if bad / good <= self.within);
-        (!near && self.now >= LEAST).then_some(self.now)
+        (!near && self.rate >= MIN_RATE).then_some(self.rate)
     }
 
     /// Records the result of the current rate and selects the next rate.
-    fn handle(&mut self, held: bool) {
-        if !held && !std::mem::replace(&mut self.doubted, true) {
+    fn record(&mut self, passed: bool) {
+        if !passed && !std::mem::replace(&mut self.failed_once, true) {
             return;
         }
-        self.doubted = false;
-        *(if held { &mut self.good } else { &mut self.bad }) = Some(self.now);
-        self.now = match (self.good, self.bad) {
+        self.failed_once = false;
+        *(if passed { &mut self.good } else { &mut self.bad }) = Some(self.rate);
+        self.rate = match (self.good, self.bad) {
             (Some(good), Some(bad)) => (good * bad).sqrt(),
             (Some(good), None) => good * 2.0,
             (None, Some(bad)) => bad / 2.0,
-            (None, None) => self.now,
+            (None, None) => self.rate,
         };
     }
 }
@@ -183,11 +183,11 @@ fn limit(step: &Step, cores: usize) -> String {
     if let Some(reason) = step.generator.invalid.first() {
         return format!("the generator and not the server: {reason}; raise --procs or use another machine");
     }
-    if server + generator >= FULL * cores as f64 {
+    if server + generator >= SATURATED * cores as f64 {
         return format!("this machine's {cores} cores: the server used {server:.2}, the generator {generator:.2}");
     }
     match step.server {
-        Some(_) if (FULL..=1.1).contains(&server) => "one core, which is all that the server used".to_owned(),
+        Some(_) if (SATURATED..=1.1).contains(&server) => "one core, which is all that the server used".to_owned(),
         Some(_) => format!("no monitored resource: the server used {server:.2} of {cores} cores"),
         None => "unknown: pass --admin or --server-pid to monitor the server".to_owned(),
     }
@@ -225,7 +225,7 @@ mod tests {
     fn search(begin: f64, limit: f64, hiccup: Option<usize>) -> (Search, usize) {
         let (mut search, mut tries) = (Search::new(begin, 1.1), 0);
         while let Some(rate) = search.next() {
-            search.handle(rate <= limit && hiccup != Some(tries));
+            search.record(rate <= limit && hiccup != Some(tries));
             tries += 1;
         }
         (search, tries)
@@ -242,12 +242,12 @@ mod tests {
     }
 
     #[test]
-    fn one_hiccup_is_no_limit() {
+    fn a_single_transient_failure_is_retried() {
         assert!(search(10.0, 1234.0, Some(2)).0.good.unwrap() > 1100.0);
     }
 
     #[test]
-    fn a_server_that_holds_nothing_ends_the_search() {
+    fn the_search_ends_if_no_rate_passes() {
         let (search, tries) = search(10.0, 0.0, None);
         assert_eq!(search.good, None);
         assert!(tries < 20, "{tries} tries");

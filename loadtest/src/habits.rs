@@ -24,9 +24,9 @@ pub(crate) fn spread(index: u32) -> f64 {
 
 /// Transports and their weights: `polling`, or `websocket:95,upgrade:4,polling:1`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Mix(Vec<(Transport, u32)>);
+pub(crate) struct TransportMix(Vec<(Transport, u32)>);
 
-impl Mix {
+impl TransportMix {
     /// The transport of member `index`.
     pub(crate) fn of(&self, index: u32) -> Transport {
         let total: u32 = self.0.iter().map(|(_, weight)| weight).sum();
@@ -47,23 +47,23 @@ impl Mix {
     }
 }
 
-impl Default for Mix {
-    fn default() -> Mix {
-        Mix(vec![(Transport::WebSocket, 1)])
+impl Default for TransportMix {
+    fn default() -> TransportMix {
+        TransportMix(vec![(Transport::WebSocket, 1)])
     }
 }
 
-impl FromStr for Mix {
+impl FromStr for TransportMix {
     type Err = String;
 
-    fn from_str(text: &str) -> Result<Mix, String> {
+    fn from_str(text: &str) -> Result<TransportMix, String> {
         let parse = |part: &str| {
             let (name, weight) = part.split_once(':').unwrap_or((part, "1"));
             let transport = Transport::from_name(name.trim())?;
             Some((transport, weight.trim().parse().ok().filter(|weight| (1..=1_000_000).contains(weight))?))
         };
         let mix: Option<Vec<_>> = text.split(',').map(parse).collect();
-        mix.map(Mix).ok_or_else(|| {
+        mix.map(TransportMix).ok_or_else(|| {
             format!(
                 "unknown transport `{text}`; expected websocket, upgrade, polling, or a mix such as \
                  websocket:95,upgrade:4,polling:1"
@@ -72,7 +72,7 @@ impl FromStr for Mix {
     }
 }
 
-impl fmt::Display for Mix {
+impl fmt::Display for TransportMix {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         if let [(transport, _)] = self.0[..] {
             return f.write_str(transport.name());
@@ -164,7 +164,7 @@ pub(crate) enum Reconnect {
 
 impl Reconnect {
     /// The delay before attempt number `attempts` (from 0), given `random` in [0, 1). `None` means do not reconnect.
-    pub(crate) fn pause(self, attempts: u32, random: f64) -> Option<Duration> {
+    pub(crate) fn delay(self, attempts: u32, random: f64) -> Option<Duration> {
         const FIRST_S: f64 = 1.0;
         const LONGEST_S: f64 = 5.0;
         const JITTER: f64 = 0.5;
@@ -205,8 +205,8 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_mix_deals_transports_out_by_weight_from_the_first_members_on() {
-        let mix: Mix = "websocket:90,upgrade:8,polling:2".parse().unwrap();
+    fn a_mix_assigns_transports_by_weight_in_every_prefix() {
+        let mix: TransportMix = "websocket:90,upgrade:8,polling:2".parse().unwrap();
         for members in [100, 1000] {
             let count = |wanted| (0..members).filter(|index| mix.of(*index) == wanted).count();
             let part = |percent: usize| members as usize * percent / 100;
@@ -218,13 +218,13 @@ mod tests {
                 );
             }
         }
-        assert_eq!("polling".parse::<Mix>().unwrap().of(7), Transport::Polling);
+        assert_eq!("polling".parse::<TransportMix>().unwrap().of(7), Transport::Polling);
     }
 
     #[test]
-    fn slow_readers_are_their_share_and_of_every_transport() {
+    fn slow_readers_match_their_share_across_transports() {
         let slow: Slow = "10%@2KiB".parse().unwrap();
-        let mix: Mix = "websocket:1,polling:1".parse().unwrap();
+        let mix: TransportMix = "websocket:1,polling:1".parse().unwrap();
         let chosen: Vec<u32> = (0..1000).filter(|index| slow.includes(*index)).collect();
         assert!(chosen.len().abs_diff(100) <= 3, "{}", chosen.len());
         let polling = chosen.iter().filter(|index| mix.of(**index) == Transport::Polling).count();
@@ -233,18 +233,18 @@ mod tests {
     }
 
     #[test]
-    fn everything_reads_back_as_it_was_written() {
+    fn values_round_trip_through_text() {
         for text in ["websocket", "websocket:95,upgrade:4,polling:1"] {
-            assert_eq!(text.parse::<Mix>().unwrap().to_string(), text);
+            assert_eq!(text.parse::<TransportMix>().unwrap().to_string(), text);
         }
         assert_eq!("1%@100B".parse::<Slow>().unwrap().to_string(), "1%@100B");
         assert_eq!("33.3%@5s".parse::<Storm>().unwrap().to_string(), "33.3%@5s");
     }
 
     #[test]
-    fn what_makes_no_sense_is_refused() {
+    fn invalid_values_are_rejected() {
         for bad in ["", "tcp", "websocket:0", "websocket:x", "websocket,"] {
-            assert!(bad.parse::<Mix>().is_err(), "{bad}");
+            assert!(bad.parse::<TransportMix>().is_err(), "{bad}");
         }
         for bad in ["", "1%", "0%@5", "101%@5", "1@5", "1%@lots"] {
             assert!(bad.parse::<Slow>().is_err(), "{bad}");
@@ -255,13 +255,13 @@ mod tests {
     }
 
     #[test]
-    fn clients_come_back_after_the_pauses_of_the_official_one() {
+    fn reconnect_delays_match_the_official_client() {
         let pauses =
-            |random| (0..4).map(|n| Reconnect::Official.pause(n, random).unwrap().as_secs_f64()).collect::<Vec<_>>();
+            |random| (0..4).map(|n| Reconnect::Official.delay(n, random).unwrap().as_secs_f64()).collect::<Vec<_>>();
         assert_eq!(pauses(0.5), [1.0, 2.0, 4.0, 5.0]);
         assert_eq!(pauses(0.0), [0.5, 1.0, 2.0, 4.0]);
-        assert_eq!(Reconnect::Official.pause(u32::MAX, 0.9), Some(Duration::from_secs(5)));
-        assert_eq!(Reconnect::AtOnce.pause(0, 0.9), Some(Duration::ZERO));
-        assert_eq!(Reconnect::Never.pause(0, 0.9), None);
+        assert_eq!(Reconnect::Official.delay(u32::MAX, 0.9), Some(Duration::from_secs(5)));
+        assert_eq!(Reconnect::AtOnce.delay(0, 0.9), Some(Duration::ZERO));
+        assert_eq!(Reconnect::Never.delay(0, 0.9), None);
     }
 }

@@ -10,17 +10,17 @@ const SPARE_DESCRIPTORS: u64 = 64;
 const SPARE_PORTS: u32 = 500;
 
 /// The number of worker processes: `procs` if given and sufficient, otherwise the fewest that fit.
-pub(crate) fn fit(
+pub(crate) fn process_count(
     members: u32,
     publishers: u16,
     sockets: u32,
     open_files: u64,
     procs: Option<u32>,
 ) -> Result<u32, UsageError> {
-    let (room, sockets) = (open_files.saturating_sub(SPARE_DESCRIPTORS).max(1), u64::from(sockets));
+    let (available, sockets) = (open_files.saturating_sub(SPARE_DESCRIPTORS).max(1), u64::from(sockets));
     let connections = (u64::from(members) + u64::from(publishers)) * sockets;
     // Allow two extra clients per process, because neither members nor publishers divide evenly.
-    let needed = (1..).find(|procs| connections.div_ceil(u64::from(*procs)) + 2 * sockets <= room);
+    let needed = (1..).find(|procs| connections.div_ceil(u64::from(*procs)) + 2 * sockets <= available);
     let needed = needed.unwrap_or(u32::MAX);
     match procs {
         Some(procs) if procs < needed => Err(UsageError::Descriptors { members, procs, limit: open_files, needed }),
@@ -39,8 +39,8 @@ pub(crate) fn check_ports(
     ports: u32,
 ) -> Result<(), UsageError> {
     let ports = (ports.saturating_sub(SPARE_PORTS) / sockets).max(1);
-    let ways = if sources > 0 { sources } else { targets };
-    if u64::from(members) <= u64::from(ports) * ways as u64 {
+    let port_ranges = if sources > 0 { sources } else { targets };
+    if u64::from(members) <= u64::from(ports) * port_ranges as u64 {
         return Ok(());
     }
     let needed = members.div_ceil(ports);
@@ -62,7 +62,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn members_that_fit_no_address_are_refused_with_what_would_do() {
+    fn too_few_local_ports_is_an_error_that_suggests_source_addresses() {
         let refused = check_ports(60_000, 1, 1, 0, 28_232).unwrap_err().to_string();
         assert!(refused.contains("127.0.0.2-127.0.0.4"), "{refused}");
         check_ports(60_000, 1, 3, 0, 28_232).unwrap();

@@ -53,7 +53,7 @@ impl Live {
         let Live { terminal, heading, notes } = self;
         // A drawing error must not abort the measurement.
         let _ = terminal.draw(|frame| draw(frame, heading, notes, timeline));
-        wants_end()
+        quit_requested()
     }
 }
 
@@ -64,7 +64,7 @@ impl Drop for Live {
 }
 
 /// Reads pending key presses without blocking. Returns `true` for a quit key.
-fn wants_end() -> bool {
+fn quit_requested() -> bool {
     while event::poll(Duration::ZERO).unwrap_or(false) {
         let Ok(Event::Key(key)) = event::read() else { continue };
         let control_c = key.code == KeyCode::Char('c') && key.modifiers.contains(KeyModifiers::CONTROL);
@@ -79,7 +79,7 @@ fn wants_end() -> bool {
 fn draw(frame: &mut Frame<'_>, heading: &str, notes: &[String], timeline: &Timeline) {
     let servers = u16::try_from(timeline.nodes.len()).unwrap_or(u16::MAX).min(6);
     let servers = if servers == 0 { 0 } else { servers + 3 };
-    let [top, figures, plots, nodes, bottom] = Layout::vertical([
+    let [top, values, plots, nodes, bottom] = Layout::vertical([
         Constraint::Length(3),
         Constraint::Length(3),
         Constraint::Min(8),
@@ -89,7 +89,7 @@ fn draw(frame: &mut Frame<'_>, heading: &str, notes: &[String], timeline: &Timel
     .areas(frame.area());
     frame.render_widget(Paragraph::new(heading).wrap(Wrap { trim: true }).dim(), top);
     let Some(now) = timeline.seconds.last() else { return };
-    draw_figures(frame, figures, now);
+    draw_values(frame, values, now);
     let first = timeline.seconds.len().saturating_sub(WINDOW);
     draw_plots(frame, plots, &timeline.seconds[first..]);
     if servers > 0 {
@@ -108,11 +108,11 @@ fn draw_newest(frame: &mut Frame<'_>, area: Rect, title: &str, mut lines: Vec<Li
     frame.render_widget(Paragraph::new(lines).block(Block::bordered().title(title.to_owned()).dim()), area);
 }
 
-fn draw_figures(frame: &mut Frame<'_>, area: Rect, now: &Second) {
+fn draw_values(frame: &mut Frame<'_>, area: Rect, now: &Second) {
     let latency =
         |value: Option<f64>| value.map_or_else(|| "-".to_owned(), |value| format!("{} ms", milliseconds(value)));
     let wrong = now.duplicated + now.reordered + now.disconnects;
-    let figures = [
+    let values = [
         ("members", format!("{} of {}", count(f64::from(now.members)), count(f64::from(now.planned))), false),
         ("published/s", count(now.published), false),
         ("delivered/s", count(now.delivered), false),
@@ -121,7 +121,7 @@ fn draw_figures(frame: &mut Frame<'_>, area: Rect, now: &Second) {
         ("faults", count(wrong as f64), wrong > 0),
     ];
     let columns = Layout::horizontal([Constraint::Fill(1); 6]).split(area);
-    for ((name, value, bad), column) in figures.into_iter().zip(columns.iter()) {
+    for ((name, value, bad), column) in values.into_iter().zip(columns.iter()) {
         let value = if bad { Span::from(value).red().bold() } else { Span::from(value).bold() };
         frame.render_widget(Paragraph::new(vec![Line::from(name).dim(), Line::from(value)]), *column);
     }
@@ -219,7 +219,7 @@ mod tests {
     }
 
     #[test]
-    fn what_matters_is_on_the_screen() {
+    fn the_screen_shows_current_values_servers_and_events() {
         let shown = screen(&timeline(), &["ok 998 members".to_owned()], 110, 34);
         for text in [
             "loadtest chat",
@@ -237,7 +237,7 @@ mod tests {
     }
 
     #[test]
-    fn a_terminal_of_any_size_and_a_run_of_any_age_can_be_drawn() {
+    fn any_terminal_size_and_an_empty_timeline_can_be_drawn() {
         for (width, height) in [(1, 1), (20, 5), (80, 24), (300, 100)] {
             screen(&timeline(), &[], width, height);
             screen(&Timeline::default(), &[], width, height);

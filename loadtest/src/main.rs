@@ -54,7 +54,7 @@ use tokio_util::task::TaskTracker;
 use args::{Cli, Command, Outputs, RunArgs};
 use coordinator::{Run, RunError};
 use find::Found;
-use report::{Document, Verdict, Written};
+use report::{Document, JsonReport, Verdict};
 use settings::Settings;
 use view::View;
 
@@ -65,7 +65,7 @@ const EXIT_USAGE: u8 = 2;
 /// No client could connect.
 const EXIT_NO_CONNECTION: u8 = 3;
 /// A trial or comparison failed. `run` uses the same code for a failed expectation.
-const EXIT_BROKEN: u8 = 99;
+const EXIT_CHECK_FAILED: u8 = 99;
 
 fn main() -> ExitCode {
     let outcome = match Cli::parse().command {
@@ -78,7 +78,7 @@ fn main() -> ExitCode {
         }
         Command::Compare(args) => compare::command(&args).map(verdict),
         Command::Report { file, outputs } => {
-            Written::read(&file).and_then(|report| report::write(&report, &outputs)).map(|()| 0).map_err(Into::into)
+            JsonReport::read(&file).and_then(|report| report::write(&report, &outputs)).map(|()| 0).map_err(Into::into)
         }
         Command::Scenario { name } => scenario(name.as_deref()),
         Command::Schema => report::write_all(&mut std::io::stdout(), &report::schema()).map(|()| 0).map_err(Into::into),
@@ -105,8 +105,8 @@ fn worker(args: &remote::WorkerArgs) -> anyhow::Result<()> {
 }
 
 /// The exit code for a trial or comparison.
-fn verdict(held: bool) -> u8 {
-    if held { 0 } else { EXIT_BROKEN }
+fn verdict(passed: bool) -> u8 {
+    if passed { 0 } else { EXIT_CHECK_FAILED }
 }
 
 fn scenario(name: Option<&str>) -> anyhow::Result<u8> {
@@ -116,7 +116,7 @@ fn scenario(name: Option<&str>) -> anyhow::Result<u8> {
             Some(name) if name == preset => out = text.to_owned(),
             Some(_) => {}
             None => {
-                let about = scenario::Load::of(preset)?.about.unwrap_or_default();
+                let about = scenario::Load::read(preset)?.about.unwrap_or_default();
                 out += &format!("{preset:<10} {about}\n");
             }
         }
@@ -144,7 +144,7 @@ fn check(args: RunArgs) -> anyhow::Result<Option<Settings>> {
 
 fn plan(args: RunArgs) -> anyhow::Result<u8> {
     let Some(settings) = check(args)? else { return Ok(EXIT_USAGE) };
-    report::write_all(&mut std::io::stdout(), &outlook::outlook(&settings))?;
+    report::write_all(&mut std::io::stdout(), &outlook::preview(&settings))?;
     Ok(0)
 }
 
@@ -159,7 +159,7 @@ fn run(args: RunArgs, search: Option<(Duration, f64)>) -> anyhow::Result<u8> {
             return Ok(EXIT_USAGE);
         }
     };
-    if settings.admins.is_empty() && settings.server_pids.is_empty() && settings.dialect.is_ours() {
+    if settings.admins.is_empty() && settings.server_pids.is_empty() && settings.dialect.is_starling() {
         settings.admins = server::discover(&settings.targets);
     }
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().context("runtime")?;
@@ -177,7 +177,7 @@ fn run(args: RunArgs, search: Option<(Duration, f64)>) -> anyhow::Result<u8> {
         Err(Failure::Runtime(error)) => return Err(error).context("runtime"),
     };
     let verdict = Verdict::of(&run, found.as_ref());
-    publish(&settings, &run, found.as_ref(), verdict, &outputs)?;
+    write_reports(&settings, &run, found.as_ref(), verdict, &outputs)?;
     Ok(verdict.code())
 }
 
@@ -197,13 +197,13 @@ async fn measure(
     let mut term = signal(SignalKind::terminate()).map_err(Failure::Runtime)?;
     let interrupt = CancellationToken::new();
     let tasks = TaskTracker::new();
-    let asked = interrupt.clone();
+    let on_signal = interrupt.clone();
     tasks.spawn(async move {
         tokio::select! {
             _ = int.recv() => {}
             _ = term.recv() => {}
         }
-        asked.cancel();
+        on_signal.cancel();
     });
     let mut view = View::open(settings, plain);
     if let Some(listener) = prometheus {
@@ -220,7 +220,7 @@ async fn measure(
 }
 
 /// Prints the text report and writes the report files. With `--json -`, the text goes to stderr.
-fn publish(
+fn write_reports(
     settings: &Settings,
     run: &Run,
     found: Option<&Found>,
@@ -236,6 +236,6 @@ fn publish(
     }
     let text = serde_json::to_string_pretty(&Document::new(settings, run, found, verdict))? + "\n";
     // Parse the JSON again, so that `loadtest report` later produces identical files.
-    let written = Written::parse(text).map_err(anyhow::Error::msg)?;
+    let written = JsonReport::parse(text).map_err(anyhow::Error::msg)?;
     Ok(report::write(&written, outputs)?)
 }

@@ -106,16 +106,16 @@ mod tests {
     }
 
     #[test]
-    fn a_payload_has_the_size_asked_for_and_never_cuts_the_marker() {
-        for (asked, got) in [(0, LEN), (LEN, LEN), (LEN + 1, LEN + 1), (1000, 1000)] {
+    fn a_payload_has_the_requested_size_but_never_truncates_the_marker() {
+        for (requested, got) in [(0, LEN), (LEN, LEN), (LEN + 1, LEN + 1), (1000, 1000)] {
             let mut out = Vec::new();
-            MARKER.put(&mut out, asked);
+            MARKER.put(&mut out, requested);
             assert_eq!(out.len(), got);
         }
     }
 
     #[test]
-    fn a_packet_without_a_whole_marker_has_none() {
+    fn an_incomplete_marker_is_not_found() {
         let mut finder = Finder::default();
         let whole = packet("42[\"m\",\"", 0);
         assert_eq!(finder.find(b"42[\"m\",\"hello\"]"), None);

@@ -9,16 +9,16 @@ const BYTES_MAX: u64 = 64 * 1024;
 
 /// A file that is read as it grows. Content from before the run is skipped.
 #[derive(Debug)]
-pub(crate) struct Marks {
+pub(crate) struct MarkFile {
     path: PathBuf,
     position: u64,
 }
 
-impl Marks {
+impl MarkFile {
     /// Follows the file from its end; it need not exist yet.
-    pub(crate) fn follow(path: PathBuf) -> Marks {
+    pub(crate) fn follow(path: PathBuf) -> MarkFile {
         let position = path.metadata().map_or(0, |file| file.len());
-        Marks { path, position }
+        MarkFile { path, position }
     }
 
     /// Returns the complete lines appended since the last call.
@@ -41,11 +41,11 @@ mod tests {
     use std::io::Write as _;
 
     #[test]
-    fn only_whole_lines_that_are_new_are_read_and_each_once() {
+    fn new_complete_lines_are_read_exactly_once() {
         let folder = tempfile::tempdir().unwrap();
         let path = folder.path().join("marks");
         std::fs::write(&path, "old\n").unwrap();
-        let mut marks = Marks::follow(path.clone());
+        let mut marks = MarkFile::follow(path.clone());
         assert!(marks.read().is_empty());
         let mut file = std::fs::OpenOptions::new().append(true).open(&path).unwrap();
         file.write_all(b"node-1 killed\n\nnode-1 st").unwrap();
@@ -58,7 +58,7 @@ mod tests {
     #[test]
     fn a_file_that_comes_later_is_read_from_its_beginning() {
         let folder = tempfile::tempdir().unwrap();
-        let mut marks = Marks::follow(folder.path().join("marks"));
+        let mut marks = MarkFile::follow(folder.path().join("marks"));
         assert!(marks.read().is_empty());
         std::fs::write(folder.path().join("marks"), "first\n").unwrap();
         assert_eq!(marks.read(), ["first"]);

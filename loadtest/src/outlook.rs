@@ -9,13 +9,13 @@ use crate::settings::Settings;
 use crate::wire::Pace;
 
 /// Formats the schedule, process count and expectations of a run.
-pub(crate) fn outlook(settings: &Settings) -> String {
+pub(crate) fn preview(settings: &Settings) -> String {
     let mut out = heading(settings) + "\n\n";
     let (mut at, mut members) = (Duration::ZERO, 0);
     for segment in &settings.plan.segments {
         let clock = format!("{}:{:02}", at.as_secs() / 60, at.as_secs() % 60);
         // Writing to a string cannot fail.
-        let _ = writeln!(out, "{clock:>6}  {}", sentence(settings, *segment, members));
+        let _ = writeln!(out, "{clock:>6}  {}", describe_segment(settings, *segment, members));
         match segment {
             Segment::Ramp { to, over } => {
                 members = *to;
@@ -34,7 +34,7 @@ pub(crate) fn outlook(settings: &Settings) -> String {
     out
 }
 
-fn sentence(settings: &Settings, segment: Segment, members: u32) -> String {
+fn describe_segment(settings: &Settings, segment: Segment, members: u32) -> String {
     match segment {
         Segment::Ramp { to, over } => {
             let verb = if to >= members { "join" } else { "leave" };
@@ -73,7 +73,7 @@ mod tests {
     use clap::Parser as _;
 
     #[test]
-    fn everything_that_will_happen_is_told_with_its_time() {
+    fn every_segment_is_listed_with_its_start_time() {
         let line = [
             "loadtest",
             "plan",
@@ -88,8 +88,8 @@ mod tests {
             "0..1000@20s, hold 1m, 1000..500@10s, hold 2s",
         ];
         let Command::Plan(args) = Cli::try_parse_from(line).unwrap().command else { panic!("a plan") };
-        let text = outlook(&args.check(20_000).unwrap());
-        for told in [
+        let text = preview(&args.check(20_000).unwrap());
+        for fragment in [
             "0:00  1,000 members join, 50 a second: 1,000 in total",
             "0:20  for 1m 100 messages a second reach 100 members each: 10,000 deliveries a second; disconnect \
              storm: 50%@5s",
@@ -97,7 +97,7 @@ mod tests {
             "1:30  for 2s 100 messages a second reach 50 members each: 5,000 deliveries a second\n",
             "away==0",
         ] {
-            assert!(text.contains(told), "no `{told}` in\n{text}");
+            assert!(text.contains(fragment), "no `{fragment}` in\n{text}");
         }
     }
 }

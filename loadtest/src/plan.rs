@@ -52,7 +52,7 @@ pub(crate) enum PlanError {
     },
     /// A hold with zero members.
     #[error("`{0}` measures without members; put a ramp such as `0..100@1s` before it")]
-    Nobody(String),
+    NoMembers(String),
     /// The plan consists only of ramps.
     #[error("the plan has no `hold`, so nothing would be measured")]
     NoHold,
@@ -102,7 +102,7 @@ impl FromStr for Plan {
                 piece.split_once(char::is_whitespace).filter(|(word, _)| word.eq_ignore_ascii_case("hold"))
             {
                 if members == 0 {
-                    return Err(PlanError::Nobody(piece.to_owned()));
+                    return Err(PlanError::NoMembers(piece.to_owned()));
                 }
                 let duration = crate::input::duration(duration).map_err(PlanError::Duration)?;
                 segments.push(Segment::Hold { duration });
@@ -163,17 +163,17 @@ mod tests {
     }
 
     #[test]
-    fn a_plan_reads_back_as_it_was_written() {
+    fn a_plan_round_trips_through_text() {
         let text = "0..3000@20s, hold 1m, 3000..1000@500ms, hold 30s";
         assert_eq!(text.parse::<Plan>().unwrap().to_string(), text);
     }
 
     #[test]
-    fn an_impossible_plan_says_what_is_wrong() {
+    fn an_invalid_plan_reports_the_cause() {
         let jump = PlanError::Jump { text: "100..200@1s".to_owned(), from: 100, members: 50 };
         for (text, error) in [
             ("", PlanError::Unreadable(String::new())),
-            ("hold 5s", PlanError::Nobody("hold 5s".to_owned())),
+            ("hold 5s", PlanError::NoMembers("hold 5s".to_owned())),
             ("0..10@1s", PlanError::NoHold),
             ("0..50@1s, 100..200@1s, hold 1s", jump),
             ("0..50@soon, hold 1s", PlanError::Duration("`soon`: expected number at 0".to_owned())),
@@ -185,7 +185,7 @@ mod tests {
     }
 
     #[test]
-    fn stairs_measure_on_every_step_and_arrive_at_the_same_pace() {
+    fn stairs_hold_at_every_step_and_ramp_at_a_constant_rate() {
         let plan = Plan::stairs(&[2500, 3000], 1000, Duration::from_secs(30));
         assert_eq!(plan.to_string(), "0..2500@2s 500ms, hold 30s, 2500..3000@500ms, hold 30s");
     }

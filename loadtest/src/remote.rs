@@ -16,18 +16,18 @@ use hmac::{Hmac, KeyInit as _, Mac as _};
 use sha2::Sha256;
 
 use crate::clock;
-use crate::wire::{Notice, Order};
+use crate::wire::{WorkerCommand, WorkerEvent};
 
 /// Minimum length of the shared key.
 const KEY_BYTES_MIN: usize = 16;
 /// Length of the random HMAC challenge.
 const CHALLENGE_BYTES: usize = 32;
 /// The listener's reply to successful authentication.
-const WELCOME: &[u8] = b"welcome\n";
+const AUTHENTICATED: &[u8] = b"welcome\n";
 /// Timeout for connecting and for each handshake message.
-const PATIENCE: Duration = Duration::from_secs(5);
+const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(5);
 /// Number of clock probes; the one with the shortest round trip is used.
-const CLOCK_QUESTIONS: usize = 20;
+const CLOCK_PROBES: usize = 20;
 
 /// Arguments of `worker`.
 #[derive(Clone, Debug, clap::Args)]
@@ -80,7 +80,7 @@ pub(crate) fn read_key(file: &Path) -> anyhow::Result<Vec<u8>> {
 /// The address cannot be bound.
 pub(crate) fn serve(address: SocketAddr, key: &[u8]) -> anyhow::Result<()> {
     let listener = TcpListener::bind(address).with_context(|| format!("cannot listen on {address}"))?;
-    say(&format!("waiting for coordinators on {}", listener.local_addr()?));
+    print_line(&format!("waiting for coordinators on {}", listener.local_addr()?));
     for stream in listener.incoming() {
         let served = stream.map_err(anyhow::Error::from).and_then(|stream| start(stream, key));
         if let Err(error) = served {
@@ -91,13 +91,13 @@ pub(crate) fn serve(address: SocketAddr, key: &[u8]) -> anyhow::Result<()> {
 }
 
 /// Prints a line to stdout. Unlike `println!`, it does not panic if stdout is closed.
-fn say(text: &str) {
+fn print_line(text: &str) {
     let _ = writeln!(std::io::stdout(), "{text}");
 }
 
 fn start(mut stream: TcpStream, key: &[u8]) -> anyhow::Result<()> {
     let peer = stream.peer_addr()?;
-    stream.set_read_timeout(Some(PATIENCE))?;
+    stream.set_read_timeout(Some(HANDSHAKE_TIMEOUT))?;
     stream.set_nodelay(true)?;
     let mut challenge = [0; CHALLENGE_BYTES];
     getrandom::fill(&mut challenge).map_err(|error| anyhow::anyhow!("cannot generate a random challenge: {error}"))?;
@@ -106,13 +106,13 @@ fn start(mut stream: TcpStream, key: &[u8]) -> anyhow::Result<()> {
     stream.read_exact(&mut proof).with_context(|| format!("{peer} did not respond to the challenge"))?;
     let known = mac(key, &challenge)?.verify_slice(&proof);
     known.map_err(|_| anyhow::anyhow!("{peer} has another key"))?;
-    stream.write_all(WELCOME)?;
+    stream.write_all(AUTHENTICATED)?;
     stream.set_read_timeout(None)?;
     let (stdin, stdout) = (OwnedFd::from(stream.try_clone()?), OwnedFd::from(stream));
     let program = std::env::current_exe()?;
     let mut child =
         Command::new(program).arg("worker").stdin(Stdio::from(stdin)).stdout(Stdio::from(stdout)).spawn()?;
-    say(&format!("started a worker for {peer}"));
+    print_line(&format!("started a worker for {peer}"));
     // Reap the child on another thread, so that the next coordinator is not blocked.
     std::thread::spawn(move || child.wait());
     Ok(())
@@ -124,30 +124,30 @@ fn start(mut stream: TcpStream, key: &[u8]) -> anyhow::Result<()> {
 /// The worker is unreachable or has a different key.
 pub(crate) fn connect(address: SocketAddr, key: &[u8]) -> anyhow::Result<Remote> {
     let mut stream =
-        TcpStream::connect_timeout(&address, PATIENCE).with_context(|| format!("no worker at {address}"))?;
-    stream.set_read_timeout(Some(PATIENCE))?;
+        TcpStream::connect_timeout(&address, HANDSHAKE_TIMEOUT).with_context(|| format!("no worker at {address}"))?;
+    stream.set_read_timeout(Some(HANDSHAKE_TIMEOUT))?;
     stream.set_nodelay(true)?;
     let mut challenge = [0; CHALLENGE_BYTES];
     stream.read_exact(&mut challenge)?;
     stream.write_all(&mac(key, &challenge)?.finalize().into_bytes())?;
-    let mut answers = BufReader::new(stream.try_clone()?);
-    let mut welcome = Vec::new();
-    answers.read_until(b'\n', &mut welcome)?;
+    let mut replies = BufReader::new(stream.try_clone()?);
+    let mut reply = Vec::new();
+    replies.read_until(b'\n', &mut reply)?;
     // Send nothing before this reply: a listener that closes with unread data would reset the connection.
-    anyhow::ensure!(welcome == WELCOME, "the worker at {address} refused: it has another key");
+    anyhow::ensure!(reply == AUTHENTICATED, "the worker at {address} refused: it has another key");
     let mut best = (0, u64::MAX);
-    for _ in 0..CLOCK_QUESTIONS {
-        let asked_ns = clock::now_ns();
-        stream.write_all(&[serde_json::to_vec(&Order::Clock)?, b"\n".to_vec()].concat())?;
+    for _ in 0..CLOCK_PROBES {
+        let sent_ns = clock::now_ns();
+        stream.write_all(&[serde_json::to_vec(&WorkerCommand::Clock)?, b"\n".to_vec()].concat())?;
         let mut line = String::new();
-        answers.read_line(&mut line)?;
+        replies.read_line(&mut line)?;
         let now_ns = clock::now_ns();
-        let Notice::Clock { at_ns } = serde_json::from_str(&line)? else {
+        let WorkerEvent::Clock { at_ns } = serde_json::from_str(&line)? else {
             anyhow::bail!("{address} is not a loadtest worker")
         };
-        let error_ns = (now_ns - asked_ns) / 2;
+        let error_ns = (now_ns - sent_ns) / 2;
         if error_ns < best.1 {
-            best = ((asked_ns + error_ns).cast_signed() - at_ns.cast_signed(), error_ns);
+            best = ((sent_ns + error_ns).cast_signed() - at_ns.cast_signed(), error_ns);
         }
     }
     stream.set_read_timeout(None)?;

@@ -29,11 +29,11 @@ impl Rooms {
     }
 
     /// The room of a server's `index`-th member.
-    pub(crate) fn of(&self, turn: u32) -> u32 {
+    pub(crate) fn of(&self, index: u32) -> u32 {
         if self.ends.is_empty() {
-            return turn % self.count;
+            return index % self.count;
         }
-        let point = spread(turn);
+        let point = spread(index);
         let room = self.ends.partition_point(|end| *end <= point);
         u32::try_from(room).unwrap_or(0).min(self.count - 1)
     }
@@ -50,12 +50,12 @@ mod tests {
     }
 
     #[test]
-    fn without_an_exponent_all_rooms_are_alike() {
+    fn without_an_exponent_all_rooms_have_the_same_size() {
         assert_eq!(sizes(&Rooms::new(4, 0.0), 40), [10; 4]);
     }
 
     #[test]
-    fn with_one_the_second_room_is_half_as_large_and_the_tenth_a_tenth() {
+    fn with_exponent_one_room_size_is_inverse_to_rank() {
         let sizes = sizes(&Rooms::new(100, 1.0), 10_000);
         assert_eq!(sizes.iter().sum::<u32>(), 10_000);
         for rank in [2_u32, 5, 10] {
@@ -66,7 +66,7 @@ mod tests {
     }
 
     #[test]
-    fn the_first_members_are_spread_like_all() {
+    fn a_prefix_of_the_members_has_the_same_distribution() {
         let rooms = Rooms::new(10, 1.0);
         let (few, many) = (sizes(&rooms, 300), sizes(&rooms, 30_000));
         for (few, many) in few.iter().zip(many) {

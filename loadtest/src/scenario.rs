@@ -13,7 +13,7 @@ use serde::Deserialize;
 use self::words::{choice, duration, written};
 use crate::client::Dialect;
 use crate::expect::Expectation;
-use crate::habits::{Mix, Reconnect, Slow, Storm};
+use crate::habits::{Reconnect, Slow, Storm, TransportMix};
 use crate::plan::Plan;
 
 pub(crate) use self::words::{Auth, Steps};
@@ -100,7 +100,7 @@ pub(crate) struct Load {
     /// "websocket:95,upgrade:4,polling:1".
     #[arg(long, value_name = "MIX")]
     #[serde(deserialize_with = "written")]
-    pub(crate) transport: Option<Mix>,
+    pub(crate) transport: Option<TransportMix>,
     /// Number of history items that every member requests when it joins [0].
     #[arg(long, value_name = "N")]
     pub(crate) history: Option<u32>,
@@ -154,7 +154,7 @@ impl Load {
     ///
     /// # Errors
     /// Neither exists, or the file is invalid.
-    pub(crate) fn of(name: &str) -> Result<Load, ScenarioError> {
+    pub(crate) fn read(name: &str) -> Result<Load, ScenarioError> {
         let text = match PRESETS.iter().find(|(preset, _)| *preset == name) {
             Some((_, text)) => (*text).to_owned(),
             None => crate::input::read_text(Path::new(name))
@@ -167,8 +167,8 @@ impl Load {
     pub(crate) fn over(self, base: Load) -> Load {
         // A plan replaces the base's `members` and `duration`; `rate` and `outstanding` replace each other.
         let (planned, paced) = (self.plan.is_some(), self.rate.is_some() || self.outstanding.is_some());
-        let asked: Vec<_> = self.expect.iter().map(|it| it.figure).collect();
-        let kept = base.expect.into_iter().filter(|it| !asked.contains(&it.figure));
+        let overridden: Vec<_> = self.expect.iter().map(|it| it.figure).collect();
+        let kept = base.expect.into_iter().filter(|it| !overridden.contains(&it.figure));
         Load {
             about: self.about.or(base.about),
             members: self.members.or(base.members.filter(|_| !planned)),
@@ -209,48 +209,48 @@ mod tests {
     use super::*;
 
     #[test]
-    fn every_preset_can_be_read_and_says_what_it_is_for() {
+    fn every_preset_parses_and_has_a_description() {
         for (name, _) in PRESETS {
-            let load = Load::of(name).unwrap();
+            let load = Load::read(name).unwrap();
             assert!(load.about.is_some_and(|about| about.len() > 20), "{name}");
         }
     }
 
     #[test]
-    fn a_file_has_the_words_of_the_command_line() {
+    fn a_file_uses_the_same_keys_as_the_command_line() {
         let folder = tempfile::tempdir().unwrap();
         let file = folder.path().join("mine.toml");
         let text = "members = 500\nduration = \"5s\"\nslow = \"1%@2KiB\"\nexpect = [\"lost==0\"]\npresence = true\n";
         std::fs::write(&file, text).unwrap();
-        let load = Load::of(file.to_str().unwrap()).unwrap();
+        let load = Load::read(file.to_str().unwrap()).unwrap();
         assert_eq!(load.members.unwrap().to_string(), "500");
         assert_eq!((load.duration, load.presence), (Some(Duration::from_secs(5)), Some(true)));
         assert_eq!(load.expect.len(), 1);
     }
 
     #[test]
-    fn a_word_that_is_not_known_is_an_error_with_its_place() {
+    fn an_unknown_key_or_value_is_reported_with_its_line() {
         let folder = tempfile::tempdir().unwrap();
         let file = folder.path().join("bad.toml");
-        for (text, complaint) in [
+        for (text, fragment) in [
             ("members = 5\nmembrs = 5\n", "membrs"),
             ("churn = \"soon\"\n", "soon"),
             ("members = 5\nexpect = [\"found==0\"]\n", "line 2"),
         ] {
             std::fs::write(&file, text).unwrap();
-            let error = Load::of(file.to_str().unwrap()).unwrap_err().to_string();
-            assert!(error.contains(complaint) && error.contains("line"), "{error}");
+            let error = Load::read(file.to_str().unwrap()).unwrap_err().to_string();
+            assert!(error.contains(fragment) && error.contains("line"), "{error}");
         }
-        assert!(Load::of("brodcast").unwrap_err().to_string().contains("broadcast"));
+        assert!(Load::read("brodcast").unwrap_err().to_string().contains("broadcast"));
     }
 
     #[test]
-    fn what_the_command_line_says_wins_and_silences_the_other_way_to_say_it() {
+    fn the_command_line_overrides_a_key_and_its_alternatives() {
         let base: Load =
             toml::from_str("members = 5\nrate = 3\nrooms = 7\nexpect = [\"lost<9\", \"refused==0\"]").unwrap();
-        let said: Load =
+        let overrides: Load =
             toml::from_str("plan = \"0..9@1s, hold 1s\"\noutstanding = 4\nexpect = [\"lost==0\"]").unwrap();
-        let load = said.over(base);
+        let load = overrides.over(base);
         assert_eq!((load.members, load.rate, load.outstanding, load.rooms), (None, None, Some(4), Some(7)));
         assert_eq!(load.expect.iter().map(ToString::to_string).collect::<Vec<_>>(), ["refused==0", "lost==0"]);
     }

@@ -9,7 +9,7 @@ use procfs::process::Process;
 use serde::Serialize;
 
 /// Connect, read and write timeout of a `/metrics` scrape.
-const SCRAPE_PATIENCE: Duration = Duration::from_secs(2);
+const SCRAPE_TIMEOUT: Duration = Duration::from_secs(2);
 /// Maximum number of bytes read from a `/metrics` response.
 const SCRAPE_BYTES_MAX: u64 = 8 << 20;
 
@@ -70,7 +70,7 @@ impl Servers {
     /// A server cannot be read; a partial sum would be misleading.
     pub(crate) fn usage(&self) -> Result<Option<Usage>, ServerError> {
         if self.pids.is_empty() {
-            return Ok(told(&self.metrics()?));
+            return Ok(usage_from_metrics(&self.metrics()?));
         }
         let mut total = Usage::default();
         for pid in &self.pids {
@@ -106,10 +106,10 @@ pub(crate) fn discover(targets: &[SocketAddr]) -> Vec<SocketAddr> {
 }
 
 /// Derives usage from the standard `process_*` metrics.
-fn told(metrics: &Metrics) -> Option<Usage> {
-    let whole = |name| metrics.get(name).map(|value| value.round());
+fn usage_from_metrics(metrics: &Metrics) -> Option<Usage> {
+    let rounded = |name| metrics.get(name).map(|value| value.round());
     #[expect(clippy::cast_possible_truncation, clippy::cast_sign_loss, reason = "saturation is intended")]
-    let count = |name| whole(name).map_or(0, |value| value as u64);
+    let count = |name| rounded(name).map_or(0, |value| value as u64);
     let rss_bytes = count("process_resident_memory_bytes");
     Some(Usage {
         cpu_seconds: *metrics.get("process_cpu_seconds_total")?,
@@ -150,15 +150,15 @@ fn usage_of(pid: i32) -> procfs::ProcResult<Usage> {
 }
 
 fn scrape(address: SocketAddr) -> io::Result<String> {
-    let mut stream = TcpStream::connect_timeout(&address, SCRAPE_PATIENCE)?;
-    stream.set_read_timeout(Some(SCRAPE_PATIENCE))?;
-    stream.set_write_timeout(Some(SCRAPE_PATIENCE))?;
+    let mut stream = TcpStream::connect_timeout(&address, SCRAPE_TIMEOUT)?;
+    stream.set_read_timeout(Some(SCRAPE_TIMEOUT))?;
+    stream.set_write_timeout(Some(SCRAPE_TIMEOUT))?;
     // With HTTP/1.0 the server ends the response by closing, so there is no chunked encoding. The request is a single
     // write: a server that responds to a partial request and closes would reset the connection.
     stream.write_all(format!("GET /metrics HTTP/1.0\r\nHost: {address}\r\nConnection: close\r\n\r\n").as_bytes())?;
-    let mut answer = String::new();
-    stream.take(SCRAPE_BYTES_MAX).read_to_string(&mut answer)?;
-    match answer.split_once("\r\n\r\n") {
+    let mut response = String::new();
+    stream.take(SCRAPE_BYTES_MAX).read_to_string(&mut response)?;
+    match response.split_once("\r\n\r\n") {
         Some((head, body)) if head.split_whitespace().nth(1) == Some("200") => Ok(body.to_owned()),
         Some((head, _)) => Err(io::Error::other(head.lines().next().unwrap_or_default().to_owned())),
         None => Err(io::ErrorKind::UnexpectedEof.into()),
@@ -199,17 +199,17 @@ mod tests {
     }
 
     #[test]
-    fn a_server_may_say_itself_what_it_used() {
+    fn usage_can_be_derived_from_process_metrics() {
         let metrics = |text| parse(text).map(|(name, value)| (name.to_owned(), value)).collect();
         let text = "process_cpu_seconds_total 1.5\nprocess_resident_memory_bytes 2048\nprocess_threads 4\n";
-        let usage = told(&metrics(text)).unwrap();
+        let usage = usage_from_metrics(&metrics(text)).unwrap();
         assert_eq!((usage.rss_bytes, usage.threads), (2048, 4));
         assert!((usage.cpu_seconds - 1.5).abs() < 1e-9);
-        assert_eq!(told(&metrics("requests_total 1\n")), None);
+        assert_eq!(usage_from_metrics(&metrics("requests_total 1\n")), None);
     }
 
     #[test]
-    fn the_admin_port_of_a_starling_is_the_next_one_and_others_are_left_alone() {
+    fn discovery_finds_only_starling_admin_ports() {
         let serve = |metrics: &'static str| {
             // Bind two consecutive ports. Only the second one has to respond.
             let pair = std::iter::repeat_with(|| {

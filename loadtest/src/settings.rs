@@ -12,8 +12,8 @@ use serde::Serialize;
 use crate::args::RunArgs;
 use crate::client::Dialect;
 use crate::expect::{self, Expectation};
-use crate::habits::{Mix, Reconnect, Slow, Storm};
-use crate::limits::{check_ports, fit, local_ports};
+use crate::habits::{Reconnect, Slow, Storm, TransportMix};
+use crate::limits::{check_ports, local_ports, process_count};
 use crate::plan::Plan;
 use crate::scenario::{Load, ScenarioError};
 use crate::wire::Pace;
@@ -54,7 +54,7 @@ pub(crate) struct Settings {
     pub(crate) sources: Vec<IpAddr>,
     #[serde(serialize_with = "as_text")]
     #[schemars(with = "String")]
-    pub(crate) transport: Mix,
+    pub(crate) transport: TransportMix,
     #[serde(serialize_with = "as_text")]
     #[schemars(with = "String")]
     pub(crate) dialect: Dialect,
@@ -107,7 +107,7 @@ pub(crate) enum UsageError {
     Remote(SocketAddr),
     /// An invalid value or combination of values.
     #[error("{0}")]
-    Number(&'static str),
+    Invalid(&'static str),
     /// The connections exceed the open-file limit.
     #[error("{members} members do not fit in {procs} process(es) of {limit} open files each; use --procs {needed}")]
     Descriptors {
@@ -143,9 +143,9 @@ impl RunArgs {
     /// # Errors
     /// The error names the option or scenario key to change.
     pub(crate) fn check(self, open_files: u64) -> Result<Settings, UsageError> {
-        let base = Load::of(&self.scenario)?;
+        let base = Load::read(&self.scenario)?;
         if base.plan.is_some() && (self.load.members.is_some() || self.load.duration.is_some()) {
-            return Err(UsageError::Number("this scenario has a plan; use --plan instead of --members or --duration"));
+            return Err(UsageError::Invalid("this scenario has a plan; use --plan instead of --members or --duration"));
         }
         let load = self.load.over(base);
         let rooms = load.rooms.unwrap_or(1);
@@ -166,8 +166,8 @@ impl RunArgs {
         let (sources, transport) =
             (self.source_ips.map(|it| it.0).unwrap_or_default(), load.transport.unwrap_or_default());
         check_ports(plan.peak(), transport.sockets(), targets.len(), sources.len(), local_ports())?;
-        let asked = u32::try_from(self.workers.len()).ok().filter(|workers| *workers > 0).or(self.procs);
-        let procs = fit(plan.peak(), publishers, transport.sockets(), open_files, asked)?;
+        let requested = u32::try_from(self.workers.len()).ok().filter(|workers| *workers > 0).or(self.procs);
+        let procs = process_count(plan.peak(), publishers, transport.sockets(), open_files, requested)?;
         let dialect = load.dialect.unwrap_or(Dialect::Room);
         Ok(Settings {
             preset: self.scenario,
@@ -218,7 +218,7 @@ fn plan(load: &Load) -> Plan {
 
 fn check_numbers(load: &Load, rooms: u32, publishers: u16, procs: Option<u32>) -> Result<(), UsageError> {
     let namespace = load.namespace.as_deref().unwrap_or("/");
-    let complaint = if rooms == 0 || load.arrivals == Some(0) {
+    let message = if rooms == 0 || load.arrivals == Some(0) {
         "rooms and arrivals must be at least 1"
     } else if !load.rate.is_none_or(|rate| rate >= 0.0 && rate.is_finite()) {
         "the rate must not be below 0"
@@ -239,7 +239,7 @@ fn check_numbers(load: &Load, rooms: u32, publishers: u16, procs: Option<u32>) -
     } else {
         return Ok(());
     };
-    Err(UsageError::Number(complaint))
+    Err(UsageError::Invalid(message))
 }
 
 #[expect(clippy::disallowed_methods, reason = "the load generator runs on machines that have a C library")]

@@ -136,7 +136,7 @@ mod tests {
     }
 
     #[test]
-    fn a_distribution_survives_the_trip_between_processes() {
+    fn a_histogram_round_trips_through_json() {
         let latency = of([1, 2, 3, 500, 60_000]);
         let text = serde_json::to_string(&latency).unwrap();
         assert_eq!(serde_json::from_str::<Latency>(&text).unwrap(), latency);

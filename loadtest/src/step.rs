@@ -9,11 +9,11 @@ use std::collections::BTreeMap;
 use schemars::JsonSchema;
 use serde::Serialize;
 
-use crate::expect::{Counter, Expectation, Figure, Quantile, Series};
+use crate::expect::{Counter, Expectation, Metric, Quantile, Series};
 use crate::server::Usage;
 use crate::settings::Settings;
 use crate::stats::{Latency, Summary};
-use crate::wire::{Grown, Pace, Published, Settled, SlowReaders};
+use crate::wire::{Pace, PublishResult, RampResult, ReceiveResult, SlowReaders};
 
 /// A step is invalid if the generator's p99 send delay exceeds this.
 const SLIP_MAX_MS: f64 = 5.0;
@@ -22,7 +22,7 @@ const CORE_MAX: f64 = 0.95;
 
 /// The results of a ramp, merged over all workers.
 #[derive(Debug, Default)]
-pub(crate) struct Arrival {
+pub(crate) struct RampTotals {
     /// Members joined at the end of the ramp.
     pub(crate) joined: u32,
     retries: u64,
@@ -43,11 +43,11 @@ pub(crate) struct Measured<'a> {
     /// Start and end, in seconds since the run began.
     pub(crate) span_s: (f64, f64),
     /// The results of the preceding ramp.
-    pub(crate) arrival: Arrival,
+    pub(crate) arrival: RampTotals,
     /// The publishing results of each worker.
-    pub(crate) published: Vec<&'a Published>,
+    pub(crate) published: Vec<&'a PublishResult>,
     /// The receiving results of each worker.
-    pub(crate) settled: Vec<&'a Settled>,
+    pub(crate) settled: Vec<&'a ReceiveResult>,
     /// Server usage before any client connected, before the first message, and after the last message.
     pub(crate) usage: (Option<Usage>, Option<Usage>, Option<Usage>),
     /// Time between the last two usage samples.
@@ -172,10 +172,10 @@ pub(crate) struct Check {
     pub(crate) about_time: bool,
 }
 
-impl Arrival {
+impl RampTotals {
     /// Merges the ramp results of all workers.
-    pub(crate) fn new<'a>(grown: impl Iterator<Item = &'a Grown>) -> Arrival {
-        let mut arrival = Arrival::default();
+    pub(crate) fn new<'a>(grown: impl Iterator<Item = &'a RampResult>) -> RampTotals {
+        let mut arrival = RampTotals::default();
         for one in grown {
             arrival.joined += one.joined;
             arrival.retries += one.retries;
@@ -221,8 +221,8 @@ impl Step {
     pub(crate) fn new(settings: &Settings, measured: Measured<'_>) -> Step {
         let Measured { members, pace, span_s, arrival, published, settled, usage, seconds } = measured;
         let series = merge::series(&arrival, &published, &settled);
-        let sum_published = |of: fn(&Published) -> u64| published.iter().map(|one| of(one)).sum::<u64>();
-        let sum_settled = |of: fn(&Settled) -> u64| settled.iter().map(|one| of(one)).sum::<u64>();
+        let sum_published = |of: fn(&PublishResult) -> u64| published.iter().map(|one| of(one)).sum::<u64>();
+        let sum_settled = |of: fn(&ReceiveResult) -> u64| settled.iter().map(|one| of(one)).sum::<u64>();
         let sent = sum_published(|one| one.accounts.iter().map(|account| u64::from(account.sent)).sum());
         let refused = sum_published(|one| one.codes.values().sum());
         let unanswered = sum_published(|one| one.unanswered);
@@ -269,7 +269,7 @@ impl Step {
             retries: arrival.retries,
             joins_resent: arrival.joins_resent,
             connect_failures: arrival.reasons,
-            history: arrival.history.filter(|_| settings.history > 0 && settings.dialect.is_ours()),
+            history: arrival.history.filter(|_| settings.history > 0 && settings.dialect.is_starling()),
             latency: Latencies::of(&series),
             generator: generator(pace, &published, slip),
             server: server(usage, seconds, delivered, connections),
@@ -287,22 +287,22 @@ impl Step {
     }
 
     /// The value of a metric, or `None` if it was not measured. Latencies are in milliseconds.
-    pub(crate) fn value(&self, figure: Figure) -> Option<f64> {
+    pub(crate) fn value(&self, metric: Metric) -> Option<f64> {
         let count = |number: u64| Some(number as f64);
-        match figure {
-            Figure::Latency(series, quantile) => self.quantile(series, quantile),
-            Figure::Count(Counter::Lost) => count(self.lost),
-            Figure::Count(Counter::Duplicated) => count(self.duplicated),
-            Figure::Count(Counter::Reordered) => count(self.reordered),
-            Figure::Count(Counter::Orders) => count(self.orders),
-            Figure::Count(Counter::Absent) => count(u64::from(self.members.saturating_sub(self.present))),
-            Figure::Count(Counter::Away) => count(u64::from(self.away)),
-            Figure::Count(Counter::Disconnects) => count(self.disconnects),
-            Figure::Count(Counter::Refused) => count(self.refused + self.unanswered),
-            Figure::Count(Counter::OffsetsBack) => count(self.offsets_back),
-            Figure::Count(Counter::Rate) => Some(self.deliveries_per_second),
-            Figure::Count(Counter::CpuPerMillion) => self.server.map(|server| server.cpu_seconds_per_million),
-            Figure::Count(Counter::RssPerConnection) => self.server.map(|server| server.rss_bytes_per_connection),
+        match metric {
+            Metric::Latency(series, quantile) => self.quantile(series, quantile),
+            Metric::Count(Counter::Lost) => count(self.lost),
+            Metric::Count(Counter::Duplicated) => count(self.duplicated),
+            Metric::Count(Counter::Reordered) => count(self.reordered),
+            Metric::Count(Counter::Orders) => count(self.orders),
+            Metric::Count(Counter::Absent) => count(u64::from(self.members.saturating_sub(self.present))),
+            Metric::Count(Counter::Away) => count(u64::from(self.away)),
+            Metric::Count(Counter::Disconnects) => count(self.disconnects),
+            Metric::Count(Counter::Refused) => count(self.refused + self.unanswered),
+            Metric::Count(Counter::OffsetsBack) => count(self.offsets_back),
+            Metric::Count(Counter::Rate) => Some(self.deliveries_per_second),
+            Metric::Count(Counter::CpuPerMillion) => self.server.map(|server| server.cpu_seconds_per_million),
+            Metric::Count(Counter::RssPerConnection) => self.server.map(|server| server.rss_bytes_per_connection),
         }
     }
 
@@ -330,9 +330,9 @@ impl Step {
     fn check(&self, expectation: &Expectation) -> Check {
         let value = self.value(expectation.figure);
         let about_time = match expectation.figure {
-            Figure::Latency(..) => true,
-            Figure::Count(Counter::Rate | Counter::CpuPerMillion | Counter::RssPerConnection) => true,
-            Figure::Count(
+            Metric::Latency(..) => true,
+            Metric::Count(Counter::Rate | Counter::CpuPerMillion | Counter::RssPerConnection) => true,
+            Metric::Count(
                 Counter::Lost
                 | Counter::Duplicated
                 | Counter::Reordered
@@ -352,7 +352,7 @@ fn per_second(number: u64, window_ns: u64) -> f64 {
     if window_ns == 0 { 0.0 } else { number as f64 * 1e9 / window_ns as f64 }
 }
 
-fn generator(pace: Pace, published: &[&Published], slip: Summary) -> Generator {
+fn generator(pace: Pace, published: &[&PublishResult], slip: Summary) -> Generator {
     let cores: Vec<f64> = published.iter().map(|one| per_second(one.cpu_ns, one.window_ns) / 1e9).collect();
     let mut invalid = Vec::new();
     // A closed loop has no schedule to be late for.

@@ -71,14 +71,14 @@ pub(crate) enum MarkKind {
 #[derive(Debug)]
 pub(crate) struct Recorder {
     started_ns: u64,
-    workers: Vec<Option<Pulse>>,
+    workers: Vec<Option<LatestTick>>,
     recent: Latency,
     timeline: Timeline,
 }
 
 /// A worker's latest tick, and its rates since the previous tick.
 #[derive(Debug)]
-struct Pulse {
+struct LatestTick {
     tick: Tick,
     published: f64,
     delivered: f64,
@@ -98,8 +98,8 @@ impl Recorder {
     /// Records a worker's progress report.
     pub(crate) fn handle_tick(&mut self, worker: usize, tick: Tick) {
         self.recent.merge(&tick.deliver);
-        let Some(pulse) = self.workers.get_mut(worker) else { return };
-        let before = pulse.as_ref().map(|pulse| &pulse.tick);
+        let Some(latest) = self.workers.get_mut(worker) else { return };
+        let before = latest.as_ref().map(|latest| &latest.tick);
         let seconds = before.map_or(1.0, |before| tick.at_ns.saturating_sub(before.at_ns).max(1) as f64 / 1e9);
         let rate = |of: fn(&Tick) -> u64| {
             let (now, before) = (of(&tick), before.map_or(0, of));
@@ -107,21 +107,21 @@ impl Recorder {
             now.checked_sub(before).unwrap_or(now) as f64 / seconds
         };
         let (published, delivered) = (rate(|tick| tick.published), rate(|tick| tick.delivered));
-        *pulse = Some(Pulse { tick, published, delivered });
+        *latest = Some(LatestTick { tick, published, delivered });
     }
 
     /// Closes the second that ends at `now_ns`.
     pub(crate) fn close_second(&mut self, planned: u32, nodes: Vec<NodeSecond>, now_ns: u64) {
-        let pulses = || self.workers.iter().flatten();
-        let sum = |of: fn(&Tick) -> u64| pulses().map(|pulse| of(&pulse.tick)).sum();
+        let ticks = || self.workers.iter().flatten();
+        let sum = |of: fn(&Tick) -> u64| ticks().map(|latest| of(&latest.tick)).sum();
         let recent = std::mem::replace(&mut self.recent, Latency::new());
         let quantile = |quantile| (recent.count() > 0).then(|| recent.quantile_ms(quantile));
         let second = Second {
             at_s: self.seconds_at(now_ns),
             planned,
-            members: pulses().map(|pulse| pulse.tick.joined).sum(),
-            published: pulses().map(|pulse| pulse.published).sum(),
-            delivered: pulses().map(|pulse| pulse.delivered).sum(),
+            members: ticks().map(|latest| latest.tick.joined).sum(),
+            published: ticks().map(|latest| latest.published).sum(),
+            delivered: ticks().map(|latest| latest.delivered).sum(),
             p50_ms: quantile(0.5),
             p90_ms: quantile(0.9),
             p99_ms: quantile(0.99),
@@ -141,7 +141,7 @@ impl Recorder {
 
     /// The number of joined members according to the latest ticks.
     pub(crate) fn members(&self) -> u32 {
-        self.workers.iter().flatten().map(|pulse| pulse.tick.joined).sum()
+        self.workers.iter().flatten().map(|latest| latest.tick.joined).sum()
     }
 
     /// Converts a clock reading to seconds since the run began.
@@ -179,7 +179,7 @@ mod tests {
     }
 
     #[test]
-    fn a_second_adds_the_workers_up_and_has_rates_of_each_workers_own_time() {
+    fn a_second_sums_the_workers_using_each_workers_own_interval() {
         let mut recorder = Recorder::new(2, Vec::new(), SECOND);
         recorder.handle_tick(0, tick(2 * SECOND, 10, 5000));
         recorder.handle_tick(1, tick(2 * SECOND, 0, 5000));
@@ -204,7 +204,7 @@ mod tests {
     }
 
     #[test]
-    fn a_second_without_news_has_no_latency() {
+    fn a_second_without_ticks_has_no_latency() {
         let second = second(&mut Recorder::new(1, Vec::new(), 0), SECOND);
         assert_eq!((second.members, second.p50_ms), (0, None));
     }

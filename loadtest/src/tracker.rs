@@ -14,7 +14,7 @@ const MIX: u64 = 0x9e37_79b9_7f4a_7c15;
 
 /// How a received message relates to the previous ones from its publisher.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Sighting {
+pub(crate) enum Receipt {
     /// The next expected message.
     InOrder,
     /// At least one earlier message has not arrived yet.
@@ -52,13 +52,13 @@ impl Tracker {
 
     /// Records message `seq` from the room's `publisher`-th publisher, whose global `id` goes into the order hash.
     /// Returns `None` if there is no such publisher.
-    pub(crate) fn observe(&mut self, publisher: usize, id: u16, seq: u32) -> Option<Sighting> {
-        let sighting = self.streams.get_mut(publisher)?.observe(seq);
-        if sighting != Sighting::Duplicate {
+    pub(crate) fn observe(&mut self, publisher: usize, id: u16, seq: u32) -> Option<Receipt> {
+        let receipt = self.streams.get_mut(publisher)?.observe(seq);
+        if receipt != Receipt::Duplicate {
             let message = u64::from(id) << 32 | u64::from(seq);
             self.order = (self.order ^ message).wrapping_mul(MIX).rotate_left(29);
         }
-        Some(sighting)
+        Some(receipt)
     }
 
     /// Ignores the next gap of every publisher, after a join with a new session. Duplicates are still detected.
@@ -75,31 +75,31 @@ impl Tracker {
     pub(crate) fn lost(&self, publisher: usize, sent: u32, refused: &[u32]) -> u64 {
         let Some(stream) = self.streams.get(publisher) else { return 0 };
         let refused_before = |end: u32| refused.partition_point(|seq| *seq < end);
-        let owed =
+        let missing =
             |gap: &Range<u32>| gap.len().saturating_sub(refused_before(gap.end) - refused_before(gap.start)) as u64;
-        stream.gaps.iter().map(owed).sum::<u64>() + stream.forgotten + owed(&(stream.next.min(sent)..sent))
+        stream.gaps.iter().map(missing).sum::<u64>() + stream.forgotten + missing(&(stream.next.min(sent)..sent))
     }
 }
 
 impl Stream {
-    fn observe(&mut self, seq: u32) -> Sighting {
+    fn observe(&mut self, seq: u32) -> Receipt {
         if seq == self.next || (seq > self.next && self.was_away) {
             self.was_away = false;
             self.next = seq.saturating_add(1);
-            return Sighting::InOrder;
+            return Receipt::InOrder;
         }
         if seq > self.next {
             self.gaps.push(self.next..seq);
             self.next = seq.saturating_add(1);
             self.forget_surplus();
-            return Sighting::Ahead;
+            return Receipt::Ahead;
         }
         let at = self.gaps.partition_point(|gap| gap.end <= seq);
-        let Some(gap) = self.gaps.get(at).filter(|gap| gap.contains(&seq)) else { return Sighting::Duplicate };
+        let Some(gap) = self.gaps.get(at).filter(|gap| gap.contains(&seq)) else { return Receipt::Duplicate };
         let around = [gap.start..seq, seq + 1..gap.end];
         self.gaps.splice(at..=at, around.into_iter().filter(|gap| !gap.is_empty()));
         self.forget_surplus();
-        Sighting::Late
+        Receipt::Late
     }
 
     fn forget_surplus(&mut self) {
@@ -113,24 +113,24 @@ impl Stream {
 mod tests {
     use super::*;
 
-    fn seen(sequence: &[u32]) -> (Tracker, Vec<Sighting>) {
+    fn seen(sequence: &[u32]) -> (Tracker, Vec<Receipt>) {
         let mut tracker = Tracker::default();
         tracker.reset(1);
-        let sightings = sequence.iter().filter_map(|seq| tracker.observe(0, 7, *seq)).collect();
-        (tracker, sightings)
+        let receipts = sequence.iter().filter_map(|seq| tracker.observe(0, 7, *seq)).collect();
+        (tracker, receipts)
     }
 
     #[test]
-    fn messages_in_order_are_neither_lost_nor_anything_else() {
-        let (tracker, sightings) = seen(&[0, 1, 2, 3]);
-        assert_eq!(sightings, [Sighting::InOrder; 4]);
+    fn messages_in_order_count_as_no_error() {
+        let (tracker, receipts) = seen(&[0, 1, 2, 3]);
+        assert_eq!(receipts, [Receipt::InOrder; 4]);
         assert_eq!(tracker.lost(0, 4, &[]), 0);
     }
 
     #[test]
-    fn a_hole_is_lost_unless_it_was_refused() {
-        let (tracker, sightings) = seen(&[0, 1, 4]);
-        assert_eq!(sightings[2], Sighting::Ahead);
+    fn a_gap_is_lost_unless_it_was_refused() {
+        let (tracker, receipts) = seen(&[0, 1, 4]);
+        assert_eq!(receipts[2], Receipt::Ahead);
         assert_eq!(tracker.lost(0, 5, &[]), 2);
         assert_eq!(tracker.lost(0, 5, &[3]), 1);
         assert_eq!(tracker.lost(0, 5, &[2, 3]), 0);
@@ -159,23 +159,23 @@ mod tests {
 
     #[test]
     fn a_message_that_comes_after_its_successor_is_late_and_not_lost() {
-        let (tracker, sightings) = seen(&[0, 2, 1, 3]);
-        assert_eq!(sightings, [Sighting::InOrder, Sighting::Ahead, Sighting::Late, Sighting::InOrder]);
+        let (tracker, receipts) = seen(&[0, 2, 1, 3]);
+        assert_eq!(receipts, [Receipt::InOrder, Receipt::Ahead, Receipt::Late, Receipt::InOrder]);
         assert_eq!(tracker.lost(0, 4, &[]), 0);
     }
 
     #[test]
     fn the_second_copy_is_a_duplicate_also_after_it_came_late() {
-        let (_, sightings) = seen(&[0, 0, 2, 1, 1, 2]);
+        let (_, receipts) = seen(&[0, 0, 2, 1, 1, 2]);
         assert_eq!(
-            sightings,
+            receipts,
             [
-                Sighting::InOrder,
-                Sighting::Duplicate,
-                Sighting::Ahead,
-                Sighting::Late,
-                Sighting::Duplicate,
-                Sighting::Duplicate
+                Receipt::InOrder,
+                Receipt::Duplicate,
+                Receipt::Ahead,
+                Receipt::Late,
+                Receipt::Duplicate,
+                Receipt::Duplicate
             ]
         );
     }
@@ -205,12 +205,12 @@ mod tests {
     }
 
     #[test]
-    fn what_was_published_while_a_member_was_away_is_skipped_and_what_comes_again_is_not() {
+    fn a_new_session_skips_one_gap_but_still_detects_duplicates() {
         let (mut tracker, _) = seen(&[0, 1]);
         tracker.skip_gap();
-        assert_eq!(tracker.observe(0, 7, 1), Some(Sighting::Duplicate));
-        assert_eq!(tracker.observe(0, 7, 9), Some(Sighting::InOrder));
-        assert_eq!(tracker.observe(0, 7, 11), Some(Sighting::Ahead), "the first message back ends the gap");
+        assert_eq!(tracker.observe(0, 7, 1), Some(Receipt::Duplicate));
+        assert_eq!(tracker.observe(0, 7, 9), Some(Receipt::InOrder));
+        assert_eq!(tracker.observe(0, 7, 11), Some(Receipt::Ahead), "the first message back ends the gap");
         assert_eq!(tracker.lost(0, 12, &[]), 1);
     }
 

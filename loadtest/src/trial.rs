@@ -26,7 +26,7 @@ const EVENT: &str = "m";
 /// The room that trials use.
 const ROOM: &str = "trial";
 /// How long a client waits for data from the server.
-const PATIENCE: Duration = Duration::from_secs(20);
+const READ_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// An error that prevented a trial from completing.
 #[derive(Debug, thiserror::Error)]
@@ -46,8 +46,8 @@ pub(crate) enum TrialError {
         seen: String,
     },
     /// No data arrived within [`READ_TIMEOUT`].
-    #[error("the server sent nothing for {} s", PATIENCE.as_secs())]
-    Silent,
+    #[error("the server sent nothing for {} s", READ_TIMEOUT.as_secs())]
+    Timeout,
     /// The server's resource usage cannot be read.
     #[error(transparent)]
     Server(#[from] crate::server::ServerError),
@@ -61,7 +61,7 @@ pub(crate) fn joins(args: &JoinsArgs) -> anyhow::Result<bool> {
     let report = run(joins::run(args))?;
     eprintln!("{report}");
     println!("{}", serde_json::to_string(&report)?);
-    Ok(report.holds())
+    Ok(report.passes())
 }
 
 /// Runs a trial; whether the promise held.
@@ -73,7 +73,7 @@ pub(crate) fn stalled(args: &StalledArgs) -> anyhow::Result<bool> {
     let report = run(stalled::run(args))?;
     eprintln!("{report}");
     println!("{}", serde_json::to_string(&report)?);
-    Ok(report.holds())
+    Ok(report.passes())
 }
 
 /// Runs a trial; whether the promise held.
@@ -84,7 +84,7 @@ pub(crate) fn waiting(args: &WaitingArgs) -> anyhow::Result<bool> {
     let report = run(waiting::run(args))?;
     eprintln!("{report}");
     println!("{}", serde_json::to_string(&report)?);
-    Ok(report.holds())
+    Ok(report.passes())
 }
 
 /// Runs a trial; whether the promise held.
@@ -96,7 +96,7 @@ pub(crate) fn overload(args: &OverloadArgs) -> anyhow::Result<bool> {
     let report = run(overload::run(args))?;
     eprintln!("{report}");
     println!("{}", serde_json::to_string(&report)?);
-    Ok(report.holds())
+    Ok(report.passes())
 }
 
 fn run<T>(trial: impl Future<Output = Result<T, TrialError>>) -> anyhow::Result<T> {

@@ -30,7 +30,7 @@ enum Source {
 
 /// One reading of a server's resource usage.
 #[derive(Clone, Debug, Default, PartialEq)]
-struct Look {
+struct Sample {
     at_ns: u64,
     cpu_seconds: f64,
     rss_bytes: f64,
@@ -61,35 +61,35 @@ pub(crate) struct NodeSecond {
 
 /// The latest samples of all monitored servers.
 #[derive(Debug)]
-pub(crate) struct Watch {
+pub(crate) struct Sampler {
     nodes: Vec<Node>,
 }
 
 #[derive(Debug)]
 struct Node {
     name: String,
-    looks: watch::Receiver<Option<Look>>,
-    before: Option<Look>,
+    samples: watch::Receiver<Option<Sample>>,
+    before: Option<Sample>,
     last: Option<NodeSecond>,
 }
 
-impl Watch {
+impl Sampler {
     /// Starts sampling the admin ports, or the processes if no admin ports are given.
-    pub(crate) fn start(admins: &[SocketAddr], pids: &[i32], tasks: &TaskTracker) -> Watch {
+    pub(crate) fn start(admins: &[SocketAddr], pids: &[i32], tasks: &TaskTracker) -> Sampler {
         let sources: Vec<Source> = match admins {
             [] => pids.iter().copied().map(Source::Process).collect(),
             admins => admins.iter().copied().map(Source::Admin).collect(),
         };
         let nodes = sources.into_iter().map(|source| {
-            let (out, looks) = watch::channel(None);
-            tasks.spawn(follow(source, out));
+            let (out, samples) = watch::channel(None);
+            tasks.spawn(sample_every_second(source, out));
             let name = match source {
                 Source::Admin(address) => address.to_string(),
                 Source::Process(pid) => format!("process {pid}"),
             };
-            Node { name, looks, before: None, last: None }
+            Node { name, samples, before: None, last: None }
         });
-        Watch { nodes: nodes.collect() }
+        Sampler { nodes: nodes.collect() }
     }
 
     /// The servers' display names.
@@ -101,16 +101,16 @@ impl Watch {
     pub(crate) fn second(&mut self) -> (Vec<NodeSecond>, Vec<String>) {
         let mut events = Vec::new();
         let seconds = self.nodes.iter_mut().map(|node| {
-            let look = node.looks.borrow_and_update().clone();
+            let sample = node.samples.borrow_and_update().clone();
             // A server that has never responded produces no status event.
-            if look.is_none() && node.last.is_none() {
+            if sample.is_none() && node.last.is_none() {
                 return NodeSecond::default();
             }
-            let second = between(node.before.as_ref(), look.as_ref());
-            if let Some(event) = node.last.as_ref().and_then(|last| event(last, &second)) {
+            let second = between(node.before.as_ref(), sample.as_ref());
+            if let Some(event) = node.last.as_ref().and_then(|last| status_change(last, &second)) {
                 events.push(format!("{} {event}", node.name));
             }
-            node.before = look;
+            node.before = sample;
             node.last = Some(second.clone());
             second
         });
@@ -118,34 +118,34 @@ impl Watch {
     }
 }
 
-async fn follow(source: Source, out: watch::Sender<Option<Look>>) {
+async fn sample_every_second(source: Source, out: watch::Sender<Option<Sample>>) {
     let mut seconds = interval(Duration::from_secs(1));
     seconds.set_missed_tick_behavior(MissedTickBehavior::Delay);
     while !out.is_closed() {
         seconds.tick().await;
         // A scrape blocks until the server responds or the timeout expires.
-        let look = tokio::task::spawn_blocking(move || look(source)).await;
+        let look = tokio::task::spawn_blocking(move || sample(source)).await;
         out.send_replace(look.ok().and_then(Result::ok));
     }
 }
 
-fn look(source: Source) -> Result<Look, ServerError> {
+fn sample(source: Source) -> Result<Sample, ServerError> {
     let at_ns = clock::now_ns();
     match source {
-        Source::Admin(address) => Ok(Look { at_ns, ..of_metrics(&scrape_one(address)?) }),
+        Source::Admin(address) => Ok(Sample { at_ns, ..of_metrics(&scrape_one(address)?) }),
         Source::Process(pid) => {
             let usage = Servers::new(vec![pid], Vec::new()).usage()?.unwrap_or_default();
-            Ok(Look { at_ns, cpu_seconds: usage.cpu_seconds, rss_bytes: usage.rss_bytes as f64, ..Look::default() })
+            Ok(Sample { at_ns, cpu_seconds: usage.cpu_seconds, rss_bytes: usage.rss_bytes as f64, ..Sample::default() })
         }
     }
 }
 
-fn of_metrics(metrics: &Metrics) -> Look {
+fn of_metrics(metrics: &Metrics) -> Sample {
     let sum = |name: &str| {
         let named = metrics.iter().filter(|(sample, _)| sample.split('{').next() == Some(name));
         named.map(|(_, value)| *value).reduce(|sum, value| sum + value)
     };
-    Look {
+    Sample {
         at_ns: 0,
         cpu_seconds: sum("process_cpu_seconds_total").unwrap_or(0.0),
         rss_bytes: sum("process_resident_memory_bytes").unwrap_or(0.0),
@@ -156,7 +156,7 @@ fn of_metrics(metrics: &Metrics) -> Look {
     }
 }
 
-fn between(before: Option<&Look>, now: Option<&Look>) -> NodeSecond {
+fn between(before: Option<&Sample>, now: Option<&Sample>) -> NodeSecond {
     let Some(now) = now else { return NodeSecond::default() };
     // There is no rate if a restart reset the counter, or if both samples are the same one.
     let seconds = before.map_or(0.0, |before| now.at_ns.saturating_sub(before.at_ns) as f64 / 1e9);
@@ -172,7 +172,7 @@ fn between(before: Option<&Look>, now: Option<&Look>) -> NodeSecond {
     }
 }
 
-fn event(last: &NodeSecond, now: &NodeSecond) -> Option<&'static str> {
+fn status_change(last: &NodeSecond, now: &NodeSecond) -> Option<&'static str> {
     match (last, now) {
         (NodeSecond { up: true, .. }, NodeSecond { up: false, .. }) => Some("does not answer"),
         (NodeSecond { up: false, .. }, NodeSecond { up: true, .. }) => Some("answers again"),
@@ -190,35 +190,35 @@ mod tests {
     }
 
     #[test]
-    fn what_a_node_tells_is_summed_over_its_labels() {
-        let look = of_metrics(&metrics(
+    fn metrics_are_summed_over_their_labels() {
+        let sample = of_metrics(&metrics(
             "process_cpu_seconds_total 3.5\nprocess_resident_memory_bytes 1000\nstarling_draining 1\n\
              starling_connections{transport=\"websocket\"} 7\nstarling_connections{transport=\"polling\"} 2\n\
              starling_mailbox_bytes{queue=\"a\"} 10\nstarling_mesh_queue_bytes{lane=\"1\"} 5\n\
              starling_mesh_bytes_total{direction=\"in\"} 100\n",
         ));
-        assert_eq!((look.cpu_seconds, look.rss_bytes, look.draining), (3.5, 1000.0, true));
-        assert_eq!((look.connections, look.queue_bytes, look.mesh_bytes), (Some(9.0), Some(15.0), Some(100.0)));
+        assert_eq!((sample.cpu_seconds, sample.rss_bytes, sample.draining), (3.5, 1000.0, true));
+        assert_eq!((sample.connections, sample.queue_bytes, sample.mesh_bytes), (Some(9.0), Some(15.0), Some(100.0)));
         assert_eq!(of_metrics(&metrics("other 1\n")).connections, None, "a missing metric is not zero");
     }
 
     #[test]
-    fn rates_are_between_two_looks_and_absent_after_a_restart() {
-        let look = |at_ns, cpu_seconds| Look { at_ns, cpu_seconds, ..Look::default() };
-        let cores = |before: &Look, now: &Look| between(Some(before), Some(now)).cores;
-        assert_eq!(cores(&look(0, 1.0), &look(2_000_000_000, 2.0)), Some(0.5));
-        assert_eq!(cores(&look(0, 1.0), &look(2_000_000_000, 0.1)), None);
-        assert_eq!(cores(&look(5, 1.0), &look(5, 1.0)), None);
+    fn rates_span_two_samples_and_are_absent_after_a_restart() {
+        let sample = |at_ns, cpu_seconds| Sample { at_ns, cpu_seconds, ..Sample::default() };
+        let cores = |before: &Sample, now: &Sample| between(Some(before), Some(now)).cores;
+        assert_eq!(cores(&sample(0, 1.0), &sample(2_000_000_000, 2.0)), Some(0.5));
+        assert_eq!(cores(&sample(0, 1.0), &sample(2_000_000_000, 0.1)), None);
+        assert_eq!(cores(&sample(5, 1.0), &sample(5, 1.0)), None);
         assert!(!between(None, None).up);
     }
 
     #[test]
-    fn people_are_told_when_a_server_goes_drains_and_comes_back() {
+    fn status_changes_produce_events() {
         let (up, down) = (NodeSecond { up: true, ..NodeSecond::default() }, NodeSecond::default());
         let drains = NodeSecond { up: true, draining: true, ..NodeSecond::default() };
-        assert_eq!(event(&up, &down), Some("does not answer"));
-        assert_eq!(event(&down, &up), Some("answers again"));
-        assert_eq!(event(&up, &drains), Some("is draining"));
-        assert_eq!((event(&up, &up), event(&drains, &drains)), (None, None));
+        assert_eq!(status_change(&up, &down), Some("does not answer"));
+        assert_eq!(status_change(&down, &up), Some("answers again"));
+        assert_eq!(status_change(&up, &drains), Some("is draining"));
+        assert_eq!((status_change(&up, &up), status_change(&drains, &drains)), (None, None));
     }
 }

@@ -11,12 +11,12 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::client::Dialect;
-use crate::habits::{Mix, Reconnect, Slow, Storm};
+use crate::habits::{Reconnect, Slow, Storm, TransportMix};
 use crate::stats::Latency;
 
 /// A message from the coordinator to a worker.
 #[derive(Clone, Debug, Serialize, Deserialize)]
-pub(crate) enum Order {
+pub(crate) enum WorkerCommand {
     /// Requests the worker's clock reading. Only valid before `Setup`.
     Clock,
     /// Configures the worker. Sent once, before any ramp.
@@ -38,27 +38,27 @@ pub(crate) enum Order {
     /// Stop publishing now.
     Halt,
     /// Publishing has ended: wait for remaining deliveries, then compare them with what each publisher sent.
-    Settle(Vec<Account>),
+    Settle(Vec<PublisherTotals>),
 }
 
 /// A message from a worker to the coordinator.
 #[derive(Clone, Debug, Serialize, Deserialize)]
-pub(crate) enum Notice {
+pub(crate) enum WorkerEvent {
     /// The reply to `Clock`.
     Clock {
         /// [`crate::clock::now_ns`] of the worker.
         at_ns: u64,
     },
     /// The reply to `Grow`, once every client has joined, left or given up.
-    Grown(Box<Grown>),
+    Grown(Box<RampResult>),
     /// The reply to `Begin`.
     Armed,
     /// A progress report, sent once per second.
     Tick(Box<Tick>),
     /// Publishing has ended, and every ack has arrived or timed out.
-    Published(Box<Published>),
+    Published(Box<PublishResult>),
     /// The reply to `Settle`.
-    Settled(Box<Settled>),
+    Settled(Box<ReceiveResult>),
     /// The worker failed and is exiting.
     Fatal(String),
 }
@@ -79,7 +79,7 @@ pub(crate) struct Spec {
     /// The events used to join and publish.
     pub(crate) dialect: Dialect,
     /// The members' transports.
-    pub(crate) transport: Mix,
+    pub(crate) transport: TransportMix,
     /// The namespace: `/` or `/name`.
     pub(crate) namespace: String,
     /// The clients' auth payload as JSON; may be empty.
@@ -120,7 +120,7 @@ impl Spec {
 
     /// The position of member `index` among its target's members. Consecutive members use different targets, so every
     /// room has members on every target.
-    pub(crate) fn turn_of_member(&self, index: u32) -> u32 {
+    pub(crate) fn rank_on_target(&self, index: u32) -> u32 {
         index / u32::try_from(self.targets.len()).unwrap_or(1).max(1)
     }
 
@@ -179,7 +179,7 @@ pub(crate) enum Pace {
 
 /// One worker's results of a ramp.
 #[derive(Clone, Debug, Serialize, Deserialize)]
-pub(crate) struct Grown {
+pub(crate) struct RampResult {
     /// Members of this worker that are joined now.
     pub(crate) joined: u32,
     /// Members and publishers that gave up.
@@ -221,7 +221,7 @@ pub(crate) struct Tick {
 
 /// The messages that one publisher sent in a phase.
 #[derive(Clone, Debug, Serialize, Deserialize)]
-pub(crate) struct Account {
+pub(crate) struct PublisherTotals {
     /// The publisher's index across all workers.
     pub(crate) publisher: u16,
     /// Messages sent, numbered from 0.
@@ -232,9 +232,9 @@ pub(crate) struct Account {
 
 /// One worker's publishing results for a phase.
 #[derive(Clone, Debug, Serialize, Deserialize)]
-pub(crate) struct Published {
+pub(crate) struct PublishResult {
     /// One per publisher of this worker.
-    pub(crate) accounts: Vec<Account>,
+    pub(crate) accounts: Vec<PublisherTotals>,
     /// Intended to actual send time.
     pub(crate) slip: Latency,
     /// Intended send time to the publish ack.
@@ -259,7 +259,7 @@ pub(crate) struct Published {
 
 /// Churn and reconnects during a phase.
 #[derive(Clone, Debug, Serialize, Deserialize)]
-pub(crate) struct Moves {
+pub(crate) struct ChurnStats {
     /// Members that left through churn; each was replaced.
     pub(crate) left: u64,
     /// Connections dropped by the disconnect storm.
@@ -292,13 +292,13 @@ pub(crate) struct SlowReaders {
 
 /// One worker's receiving results for a phase.
 #[derive(Clone, Debug, Serialize, Deserialize)]
-pub(crate) struct Settled {
+pub(crate) struct ReceiveResult {
     /// Members that were joined at the start.
     pub(crate) present: u32,
     /// Members that should have been joined at the end but were not.
     pub(crate) away: u32,
     /// Churn and reconnects.
-    pub(crate) moves: Moves,
+    pub(crate) moves: ChurnStats,
     /// Results for slow readers, which all other fields exclude.
     pub(crate) slow: SlowReaders,
     /// Presence notifications received.

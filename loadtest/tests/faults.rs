@@ -82,7 +82,7 @@ fn a_reordered_message_is_found_and_makes_another_order() {
 }
 
 #[test]
-fn a_refused_message_is_owed_to_nobody() {
+fn a_refused_message_does_not_count_as_lost() {
     let (code, json) = run(Fault::Refuse, "");
     assert_eq!((code, failed(&json)), (99, vec!["refused==0"]));
     assert_eq!(json["steps"][0]["refusals"]["overloaded"], 1);
@@ -90,8 +90,8 @@ fn a_refused_message_is_owed_to_nobody() {
 }
 
 #[test]
-fn an_unanswered_message_is_waited_for_and_owed_to_nobody() {
-    let (code, json) = run(Fault::Silence, "");
+fn an_unacked_message_does_not_count_as_lost() {
+    let (code, json) = run(Fault::NoAck, "");
     assert_eq!((code, failed(&json)), (99, vec!["refused==0"]));
     assert_eq!((json["steps"][0]["lost"].as_u64(), json["steps"][0]["unanswered"].as_u64()), (Some(0), Some(1)));
 }
@@ -103,8 +103,8 @@ fn an_offset_that_goes_back_is_found() {
 }
 
 #[test]
-fn a_member_that_is_cut_is_found_and_the_others_are_still_counted() {
-    let (code, json) = run(Fault::Cut, "");
+fn a_disconnect_is_found_and_the_other_members_are_still_counted() {
+    let (code, json) = run(Fault::Disconnect, "");
     assert_eq!((code, failed(&json)), (99, vec!["disconnects==0"]));
     assert_eq!((json["steps"][0]["stayed"].as_u64(), json["steps"][0]["lost"].as_u64()), (Some(5), Some(0)));
 }
@@ -125,7 +125,7 @@ fn faults_are_found_across_workers_too() {
 }
 
 #[test]
-fn application_events_work_like_room_events_but_promise_no_order() {
+fn the_emit_dialect_does_not_expect_ordering() {
     let (code, json) = run(Fault::Swap, "--dialect emit:join,publish");
     assert_good(code, &json);
     assert_eq!(json["steps"][0]["reordered"], 1);
@@ -146,7 +146,7 @@ fn a_closed_loop_keeps_its_number_outstanding() {
 }
 
 #[test]
-fn members_may_go_again_and_those_who_stay_get_everything() {
+fn ramping_down_loses_nothing_for_the_remaining_members() {
     let target = format!("http://{}", serve(Fault::None));
     let output = Command::new(env!("CARGO_BIN_EXE_loadtest"))
         .args(["run", "broadcast", "--target", &target, "--rate", "40", "--json", "-"])
@@ -171,12 +171,12 @@ fn a_message_of_an_earlier_phase_is_foreign_in_the_next() {
         .output()
         .unwrap();
     let (_, json) = report(&output);
-    let figures = |name: &str| [0, 1].map(|step| json["steps"][step][name].as_u64().unwrap());
-    assert_eq!((figures("duplicated"), figures("foreign"), figures("lost")), ([1, 0], [0, 1], [0, 0]));
+    let values = |name: &str| [0, 1].map(|step| json["steps"][step][name].as_u64().unwrap());
+    assert_eq!((values("duplicated"), values("foreign"), values("lost")), ([1, 0], [0, 1], [0, 0]));
 }
 
 #[test]
-fn a_search_finds_the_rate_that_a_server_takes_and_says_why_not_more() {
+fn a_search_finds_the_highest_rate_and_the_bottleneck() {
     let target = format!("http://{}", serve(Fault::Overload));
     let (code, json) = report(&loadtest(&format!(
         "find broadcast --target {target} --members 2 --rate 5 --each 1s --slo deliver.p99<10s --within 1.3 --json -"
@@ -190,28 +190,28 @@ fn a_search_finds_the_rate_that_a_server_takes_and_says_why_not_more() {
 }
 
 #[test]
-fn members_that_a_storm_cuts_off_come_back() {
+fn members_reconnect_after_a_storm() {
     let (_, json) = run(Fault::None, "--reconnect at-once --storm 100%@100ms");
     let step = &json["steps"][0];
-    let figure = |name: &str| step[name].as_u64().unwrap();
-    assert_eq!((figure("struck"), figure("returned"), figure("away")), (6, 6, 0), "{step:#}");
-    assert_eq!((figure("stayed"), figure("disconnects"), figure("lost")), (0, 0, 0), "{step:#}");
+    let value = |name: &str| step[name].as_u64().unwrap();
+    assert_eq!((value("struck"), value("returned"), value("away")), (6, 6, 0), "{step:#}");
+    assert_eq!((value("stayed"), value("disconnects"), value("lost")), (0, 0, 0), "{step:#}");
     assert_eq!(step["latency"]["reconnect"]["count"], 6);
 }
 
 #[test]
-fn for_every_member_that_leaves_another_one_comes() {
+fn churn_replaces_every_member_that_leaves() {
     let (_, json) = run(Fault::None, "--churn 200ms");
     let step = &json["steps"][0];
-    let figure = |name: &str| step[name].as_u64().unwrap();
-    assert!(figure("left") > 3, "six members that stay a fifth of a second each: {step:#}");
-    assert_eq!((figure("away"), figure("disconnects"), figure("duplicated")), (0, 0, 0), "{step:#}");
-    assert_eq!(step["latency"]["join"]["count"].as_u64(), Some(6 + figure("left")));
+    let value = |name: &str| step[name].as_u64().unwrap();
+    assert!(value("left") > 3, "six members that stay a fifth of a second each: {step:#}");
+    assert_eq!((value("away"), value("disconnects"), value("duplicated")), (0, 0, 0), "{step:#}");
+    assert_eq!(step["latency"]["join"]["count"].as_u64(), Some(6 + value("left")));
 }
 
 #[test]
-fn a_member_that_the_server_cuts_comes_back_as_the_official_client_does() {
-    let target = format!("http://{}", serve(Fault::Cut));
+fn a_disconnected_member_reconnects_with_the_official_delay() {
+    let target = format!("http://{}", serve(Fault::Disconnect));
     let (_, json) = report(&loadtest(&format!(
         "run broadcast --target {target} --members 6 --rate 40 --duration 2500ms --json - --expect slip.p99<10s"
     )));
@@ -248,7 +248,7 @@ fn every_file_of_a_report_can_be_made_again_from_its_json() {
 }
 
 #[test]
-fn what_is_written_to_the_file_of_marks_is_in_the_report() {
+fn lines_of_the_marks_file_appear_in_the_report() {
     let folder = tempfile::tempdir().unwrap();
     let marks = folder.path().join("marks");
     let target = format!("http://{}", serve(Fault::None));
@@ -276,16 +276,16 @@ fn a_server_that_needs_another_dialect_or_rule_is_explained() {
 }
 
 #[test]
-fn a_server_that_refuses_everybody_is_exit_code_three() {
+fn a_server_that_refuses_all_connections_is_exit_code_three() {
     let target = format!("http://{}", serve(Fault::RefuseConnect));
     let output = loadtest(&format!("run broadcast --target {target} --members 2 --duration 1s"));
     assert_eq!(output.status.code(), Some(3));
-    let said = String::from_utf8_lossy(&output.stderr).into_owned();
-    assert!(said.contains("no client could connect") && said.contains("503"), "{said}");
+    let stderr = String::from_utf8_lossy(&output.stderr).into_owned();
+    assert!(stderr.contains("no client could connect") && stderr.contains("503"), "{stderr}");
 }
 
 #[test]
-fn a_command_line_that_makes_no_sense_is_exit_code_two() {
+fn an_invalid_command_line_is_exit_code_two() {
     for line in [
         "run broadcast --target http://192.0.2.1:3000",
         "run broadcast --target http://127.0.0.1:1 --server-pid 999999999",
@@ -324,7 +324,7 @@ fn an_interrupt_while_members_arrive_ends_with_an_empty_report() {
     assert_eq!((code, json["steps"].as_array().map(Vec::len)), (130, Some(0)));
 }
 #[test]
-fn workers_may_be_on_other_machines_if_they_know_the_key() {
+fn remote_workers_require_the_shared_key() {
     let folder = tempfile::tempdir().unwrap();
     let key = |name: &str, text: &str| {
         let path = folder.path().join(name);
@@ -332,13 +332,13 @@ fn workers_may_be_on_other_machines_if_they_know_the_key() {
         path.display().to_string()
     };
     let (right, wrong) = (key("right", "a key of sixteen bytes\n"), key("wrong", "another key of many bytes"));
-    let mut lent = Command::new(env!("CARGO_BIN_EXE_loadtest"))
+    let mut listener = Command::new(env!("CARGO_BIN_EXE_loadtest"))
         .args(["worker", "--listen", "127.0.0.1:0", "--key-file", &right])
         .stdout(Stdio::piped())
         .spawn()
         .unwrap();
     let mut line = String::new();
-    BufReader::new(lent.stdout.take().unwrap()).read_line(&mut line).unwrap();
+    BufReader::new(listener.stdout.take().unwrap()).read_line(&mut line).unwrap();
     let worker = line.trim().rsplit(' ').next().unwrap().to_owned();
 
     let target = format!("http://{}", serve(Fault::None));
@@ -357,6 +357,6 @@ fn workers_may_be_on_other_machines_if_they_know_the_key() {
     let refused = run(&wrong);
     assert_eq!(refused.status.code(), Some(1));
     assert!(String::from_utf8_lossy(&refused.stderr).contains("another key"));
-    lent.kill().unwrap();
-    lent.wait().unwrap();
+    listener.kill().unwrap();
+    listener.wait().unwrap();
 }

@@ -30,7 +30,7 @@ pub(crate) enum Dialect {
 
 /// The parameters of a join request.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Wish<'a> {
+pub(crate) struct JoinOptions<'a> {
     /// The room name.
     pub(crate) room: &'a str,
     /// The number of recent history items to request (Starling only).
@@ -41,7 +41,7 @@ pub(crate) struct Wish<'a> {
 
 /// A parsed ack.
 #[derive(Debug, Default, PartialEq, Eq)]
-pub(crate) struct Answer {
+pub(crate) struct Ack {
     /// The error code, if the request was refused.
     pub(crate) refusal: Option<String>,
     /// The room's epoch.
@@ -62,13 +62,13 @@ pub(crate) struct PublishTemplate {
     /// Everything after the payload.
     pub(crate) tail: Vec<u8>,
     /// Whether the publish is acked, so that the packet needs an ack id.
-    pub(crate) answered: bool,
+    pub(crate) acked: bool,
     /// Whether the payload is sent as a binary attachment.
     pub(crate) binary: bool,
 }
 
 #[derive(Deserialize)]
-struct Body {
+struct AckBody {
     ok: bool,
     code: Option<String>,
     epoch: Option<String>,
@@ -79,7 +79,7 @@ struct Body {
 
 impl Dialect {
     /// Whether the dialect is specific to Starling.
-    pub(crate) fn is_ours(&self) -> bool {
+    pub(crate) fn is_starling(&self) -> bool {
         match self {
             Dialect::Room | Dialect::Volatile | Dialect::Unacked => true,
             Dialect::Emit { .. } | Dialect::Nats => false,
@@ -87,7 +87,7 @@ impl Dialect {
     }
 
     /// The error message for a server that never acks a join.
-    pub(crate) fn unanswered_join(&self) -> String {
+    pub(crate) fn unacked_join_error(&self) -> String {
         let event = match self {
             Dialect::Room | Dialect::Volatile | Dialect::Unacked => "room:join",
             Dialect::Emit { join, .. } => join,
@@ -110,20 +110,20 @@ impl Dialect {
     }
 
     /// The packet that joins a room, with ack id `id`.
-    pub(super) fn join_packet(&self, namespace: &str, id: u64, wish: &Wish<'_>) -> Vec<u8> {
+    pub(super) fn join_packet(&self, namespace: &str, id: u64, options: &JoinOptions<'_>) -> Vec<u8> {
         let args = match self {
             Dialect::Room | Dialect::Volatile | Dialect::Unacked => {
-                let mut request = serde_json::Map::from_iter([("room".to_owned(), json!(wish.room))]);
-                if wish.history > 0 {
-                    request.insert("history".to_owned(), json!({"last": wish.history}));
+                let mut request = serde_json::Map::from_iter([("room".to_owned(), json!(options.room))]);
+                if options.history > 0 {
+                    request.insert("history".to_owned(), json!({"last": options.history}));
                 }
-                if wish.presence {
+                if options.presence {
                     request.insert("presence".to_owned(), json!(true));
                 }
                 json!(["room:join", request])
             }
-            Dialect::Emit { join, .. } => json!([join, wish.room]),
-            Dialect::Nats => return format!("SUB {} 1\r\nPING", wish.room).into_bytes(),
+            Dialect::Emit { join, .. } => json!([join, options.room]),
+            Dialect::Nats => return format!("SUB {} 1\r\nPING", options.room).into_bytes(),
         };
         format!("42{}{id}{args}", prefix(namespace)).into_bytes()
     }
@@ -131,8 +131,8 @@ impl Dialect {
     /// Builds the template for publishing to `room`. The payload is `bytes` long and must need no JSON escapes; a
     /// `binary` payload follows as an attachment.
     pub(crate) fn publish_template(&self, namespace: &str, room: &str, bytes: usize, binary: bool) -> PublishTemplate {
-        const HOLE: &str = "\u{0}";
-        let payload = if binary { json!({"_placeholder": true, "num": 0}) } else { json!(HOLE) };
+        const PLACEHOLDER: &str = "\u{0}";
+        let payload = if binary { json!({"_placeholder": true, "num": 0}) } else { json!(PLACEHOLDER) };
         let args = match self {
             Dialect::Room | Dialect::Unacked => {
                 json!(["room:publish", {"room": room, "event": EVENT, "args": [payload]}])
@@ -144,7 +144,7 @@ impl Dialect {
             Dialect::Nats => {
                 let head = format!("PUB {room} {bytes}\r\n").into_bytes();
                 // NATS does not distinguish binary from text.
-                return PublishTemplate { head, middle: Vec::new(), tail: Vec::new(), answered: false, binary: false };
+                return PublishTemplate { head, middle: Vec::new(), tail: Vec::new(), acked: false, binary: false };
             }
         };
         let text = args.to_string();
@@ -154,24 +154,26 @@ impl Dialect {
             head: format!("4{}{}", if binary { "51-" } else { "2" }, prefix(namespace)).into_bytes(),
             middle: middle.as_bytes().to_vec(),
             tail: tail.as_bytes().to_vec(),
-            answered: matches!(self, Dialect::Room | Dialect::Volatile),
+            acked: matches!(self, Dialect::Room | Dialect::Volatile),
             binary,
         }
     }
 
     /// Parses the JSON array of an ack. For servers other than Starling, any ack means success.
-    pub(crate) fn answer(&self, body: &[u8]) -> Answer {
+    pub(crate) fn parse_ack(&self, body: &[u8]) -> Ack {
         match self {
-            Dialect::Emit { .. } | Dialect::Nats => Answer::default(),
-            Dialect::Room | Dialect::Volatile | Dialect::Unacked => match serde_json::from_slice::<[Body; 1]>(body) {
-                Ok([body]) => Answer {
-                    refusal: (!body.ok).then(|| body.code.unwrap_or_else(|| "no code".to_owned())),
-                    epoch: body.epoch,
-                    offset: body.offset,
-                    history: u32::try_from(body.history.len()).unwrap_or(u32::MAX),
-                },
-                Err(_) => Answer { refusal: Some("unreadable answer".to_owned()), ..Answer::default() },
-            },
+            Dialect::Emit { .. } | Dialect::Nats => Ack::default(),
+            Dialect::Room | Dialect::Volatile | Dialect::Unacked => {
+                match serde_json::from_slice::<[AckBody; 1]>(body) {
+                    Ok([body]) => Ack {
+                        refusal: (!body.ok).then(|| body.code.unwrap_or_else(|| "no code".to_owned())),
+                        epoch: body.epoch,
+                        offset: body.offset,
+                        history: u32::try_from(body.history.len()).unwrap_or(u32::MAX),
+                    },
+                    Err(_) => Ack { refusal: Some("unreadable answer".to_owned()), ..Ack::default() },
+                }
+            }
         }
     }
 }
@@ -224,50 +226,53 @@ mod tests {
         "emit:join,publish".parse().unwrap()
     }
 
-    fn whole(template: &PublishTemplate, id: &str, payload: &str) -> String {
+    fn render(template: &PublishTemplate, id: &str, payload: &str) -> String {
         let parts = [&template.head, id.as_bytes(), &template.middle, payload.as_bytes(), &template.tail];
         String::from_utf8(parts.concat()).unwrap()
     }
 
     #[test]
     fn packets_have_the_form_each_server_expects() {
-        let wish = |room, history, presence| Wish { room, history, presence };
-        assert_eq!(Dialect::Room.join_packet("/", 0, &wish("a\"b", 0, false)), br#"420["room:join",{"room":"a\"b"}]"#);
-        let with_all = Dialect::Room.join_packet("/chat", 3, &wish("a", 20, true));
+        let options = |room, history, presence| JoinOptions { room, history, presence };
+        assert_eq!(
+            Dialect::Room.join_packet("/", 0, &options("a\"b", 0, false)),
+            br#"420["room:join",{"room":"a\"b"}]"#
+        );
+        let with_all = Dialect::Room.join_packet("/chat", 3, &options("a", 20, true));
         let expected = br#"42/chat,3["room:join",{"history":{"last":20},"presence":true,"room":"a"}]"#;
         assert_eq!(with_all, expected);
-        assert_eq!(emit().join_packet("/", 0, &wish("a", 9, true)), br#"420["join","a"]"#);
+        assert_eq!(emit().join_packet("/", 0, &options("a", 9, true)), br#"420["join","a"]"#);
         assert_eq!(
-            whole(&Dialect::Room.publish_template("/chat", "a", 3, false), "7", "xyz"),
+            render(&Dialect::Room.publish_template("/chat", "a", 3, false), "7", "xyz"),
             r#"42/chat,7["room:publish",{"args":["xyz"],"event":"m","room":"a"}]"#
         );
         assert_eq!(
-            whole(&Dialect::Volatile.publish_template("/", "a", 3, false), "7", "xyz"),
+            render(&Dialect::Volatile.publish_template("/", "a", 3, false), "7", "xyz"),
             r#"427["room:publish",{"args":["xyz"],"event":"m","room":"a","volatile":true}]"#
         );
         let unacked = "unacked".parse::<Dialect>().unwrap().publish_template("/", "a", 3, false);
-        assert!(!unacked.answered && unacked.middle.starts_with(br#"["room:publish""#));
-        assert_eq!(whole(&emit().publish_template("/", "a", 3, false), "", "xyz"), r#"42["publish","a","xyz"]"#);
-        assert_eq!(Dialect::Nats.join_packet("/", 0, &wish("a", 9, true)), b"SUB a 1\r\nPING");
-        assert_eq!(whole(&Dialect::Nats.publish_template("/", "a", 3, true), "", "xyz"), "PUB a 3\r\nxyz");
+        assert!(!unacked.acked && unacked.middle.starts_with(br#"["room:publish""#));
+        assert_eq!(render(&emit().publish_template("/", "a", 3, false), "", "xyz"), r#"42["publish","a","xyz"]"#);
+        assert_eq!(Dialect::Nats.join_packet("/", 0, &options("a", 9, true)), b"SUB a 1\r\nPING");
+        assert_eq!(render(&Dialect::Nats.publish_template("/", "a", 3, true), "", "xyz"), "PUB a 3\r\nxyz");
         let binary = emit().publish_template("/chat", "a", 3, true);
-        assert_eq!(whole(&binary, "", ""), r#"451-/chat,["publish","a",{"_placeholder":true,"num":0}]"#);
+        assert_eq!(render(&binary, "", ""), r#"451-/chat,["publish","a",{"_placeholder":true,"num":0}]"#);
     }
 
     #[test]
-    fn an_answer_is_a_yes_only_if_it_says_ok() {
-        let yes = Dialect::Room.answer(br#"[{"ok":true,"epoch":"e","offset":12,"history":[{"a":1},{}]}]"#);
-        assert_eq!(yes, Answer { refusal: None, epoch: Some("e".to_owned()), offset: Some(12), history: 2 });
-        let no = Dialect::Room.answer(br#"[{"ok":false,"code":"overloaded","message":"m"}]"#);
+    fn an_ack_succeeds_only_if_ok_is_true() {
+        let yes = Dialect::Room.parse_ack(br#"[{"ok":true,"epoch":"e","offset":12,"history":[{"a":1},{}]}]"#);
+        assert_eq!(yes, Ack { refusal: None, epoch: Some("e".to_owned()), offset: Some(12), history: 2 });
+        let no = Dialect::Room.parse_ack(br#"[{"ok":false,"code":"overloaded","message":"m"}]"#);
         assert_eq!(no.refusal.as_deref(), Some("overloaded"));
         for garbage in [&b"[]"[..], b"[7]", b"", b"[{\"ok\":1}]"] {
-            assert_eq!(Dialect::Room.answer(garbage).refusal.as_deref(), Some("unreadable answer"));
+            assert_eq!(Dialect::Room.parse_ack(garbage).refusal.as_deref(), Some("unreadable answer"));
         }
-        assert_eq!(emit().answer(b"[]").refusal, None);
+        assert_eq!(emit().parse_ack(b"[]").refusal, None);
     }
 
     #[test]
-    fn a_dialect_reads_back_as_it_was_written_and_nothing_else_is_one() {
+    fn dialects_round_trip_through_text_and_unknown_ones_are_rejected() {
         for text in ["room", "volatile", "emit:join,publish", "nats"] {
             assert_eq!(text.parse::<Dialect>().unwrap().to_string(), text);
         }

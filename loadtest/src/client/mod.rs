@@ -14,8 +14,8 @@ mod session;
 mod upgrading;
 mod websocket;
 
-pub(crate) use dialect::{Answer, Dialect, PublishTemplate, Wish};
-pub(crate) use session::{Script, Ticket};
+pub(crate) use dialect::{Ack, Dialect, JoinOptions, PublishTemplate};
+pub(crate) use session::{RecoveryState, Script};
 
 use std::rc::Rc;
 
@@ -115,7 +115,7 @@ pub(crate) enum Event<'a> {
     /// An event packet, from its type digit on.
     Message(&'a [u8]),
     /// The ack of a publish.
-    Answer {
+    Ack {
         /// The ack id.
         id: u64,
         /// The JSON array of the ack.
@@ -161,19 +161,19 @@ enum Wire {
 impl Client {
     /// Creates a client that follows `script`, and tries to recover the session of `recovery` if given. Its first
     /// request is ready to be written on the main channel.
-    pub(crate) fn new(transport: Transport, script: Rc<Script>, ticket: Option<Box<Ticket>>) -> Client {
+    pub(crate) fn new(transport: Transport, script: Rc<Script>, recovery: Option<Box<RecoveryState>>) -> Client {
         let wire = match transport {
             _ if script.is_for_nats() => Wire::Nats(Nats::default()),
             Transport::WebSocket => Wire::WebSocket(WebSocket::new(script.host())),
             Transport::Polling => Wire::Polling(Box::new(Polling::new(script.host()))),
             Transport::Upgrade => Wire::Upgrading(Box::new(Upgrading::new(script.host()))),
         };
-        Client { session: Session::new(script, ticket), wire }
+        Client { session: Session::new(script, recovery), wire }
     }
 
     /// Takes the state needed to recover this session; `None` if the server does not offer recovery.
-    pub(crate) fn take_ticket(&mut self) -> Option<Box<Ticket>> {
-        self.session.take_ticket()
+    pub(crate) fn take_recovery(&mut self) -> Option<Box<RecoveryState>> {
+        self.session.take_recovery()
     }
 
     /// Takes bytes that arrived on `channel`.
@@ -219,15 +219,15 @@ impl Client {
         let Client { session, wire } = self;
         match wire {
             Wire::WebSocket(websocket) => session.send(websocket.outbox(), parts, attachment),
-            Wire::Polling(polling) => session.send(polling.outbox(), parts, attachment).map(|()| polling.tell()),
-            Wire::Upgrading(both) => session.send(both.outbox(), parts, attachment).map(|()| both.tell()),
+            Wire::Polling(polling) => session.send(polling.outbox(), parts, attachment).map(|()| polling.flush()),
+            Wire::Upgrading(both) => session.send(both.outbox(), parts, attachment).map(|()| both.flush()),
             Wire::Nats(nats) => session.send(nats.outbox(), parts, attachment),
         }
     }
 
     /// Resends the join request if its ack is still missing. Returns whether it was resent.
-    pub(crate) fn join_again(&mut self) -> bool {
-        self.session.join_again().is_some_and(|join| self.send(&[&join], None).is_ok())
+    pub(crate) fn resend_join(&mut self) -> bool {
+        self.session.pending_join().is_some_and(|join| self.send(&[&join], None).is_ok())
     }
 
     /// The channels on which this client may have output.
@@ -251,7 +251,7 @@ impl Client {
 }
 
 /// Passes the buffered `rest` and the new `bytes` to `read`, which returns how many it consumed. Returns the remainder.
-fn read_whole(
+fn read_buffered(
     mut rest: Vec<u8>,
     bytes: &[u8],
     read: impl FnOnce(&[u8]) -> Result<usize, ClientError>,

@@ -44,7 +44,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_packet_comes_back_as_it_was_and_only_an_event_is_taken_for_one() {
+    fn packets_round_trip_and_only_events_are_detected_as_events() {
         let binary = r#"451-7["m",{"_placeholder":true,"num":0}]"#;
         for (text, attachment, event) in [
             ("40/chat,", None, false),

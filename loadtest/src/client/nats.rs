@@ -4,7 +4,7 @@
 //! both protocols: the first `INFO` becomes the open packet, and the `PONG` after each request becomes its reply.
 
 use super::session::{Outbox, Session};
-use super::{ClientError, Event, read_whole};
+use super::{ClientError, Event, read_buffered};
 
 /// The end of a line, and of a payload.
 const END: &[u8] = b"\r\n";
@@ -26,10 +26,10 @@ pub(super) struct Nats {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 enum Stage {
     #[default]
-    Nothing,
-    Greeting,
+    AwaitingInfo,
+    Connecting,
     /// The server confirmed `CONNECT`; the next `PONG` confirms the subscription.
-    Welcome,
+    Connected,
 }
 
 impl Nats {
@@ -49,7 +49,7 @@ impl Nats {
         on_event: &mut impl FnMut(Event<'_>),
     ) -> Result<(), ClientError> {
         let rest = std::mem::take(&mut self.rest);
-        self.rest = read_whole(rest, bytes, |bytes| self.read(bytes, session, on_event))?;
+        self.rest = read_buffered(rest, bytes, |bytes| self.read(bytes, session, on_event))?;
         Ok(())
     }
 
@@ -66,10 +66,10 @@ impl Nats {
             let Some(end) = memchr::memchr(b'\n', rest) else {
                 return if rest.len() > LINE_MAX { Err(ClientError::Packet) } else { Ok(used) };
             };
-            let (line, behind) = (rest[..end].trim_ascii_end(), &rest[end + 1..]);
+            let (line, after) = (rest[..end].trim_ascii_end(), &rest[end + 1..]);
             if let Some(head) = line.strip_prefix(b"MSG ") {
                 let length = payload_length(head).ok_or(ClientError::Packet)?;
-                let Some(payload) = behind.get(..length + END.len()) else { return Ok(used) };
+                let Some(payload) = after.get(..length + END.len()) else { return Ok(used) };
                 on_event(Event::Message(&payload[..length]));
                 used += payload.len();
             } else {
@@ -87,11 +87,11 @@ impl Nats {
     ) -> Result<(), ClientError> {
         let word = line.split(|byte| *byte == b' ').next().unwrap_or_default();
         let (stage, packet): (_, &[u8]) = match (word, self.stage) {
-            (b"INFO", Stage::Nothing) => (Stage::Greeting, b"0"),
+            (b"INFO", Stage::AwaitingInfo) => (Stage::Connecting, b"0"),
             // Later `INFO` lines are cluster updates.
-            (b"INFO", Stage::Greeting | Stage::Welcome) => return Ok(()),
-            (b"PONG", Stage::Greeting) => (Stage::Welcome, b"40"),
-            (b"PONG", Stage::Welcome) => (Stage::Welcome, b"430[]"),
+            (b"INFO", Stage::Connecting | Stage::Connected) => return Ok(()),
+            (b"PONG", Stage::Connecting) => (Stage::Connected, b"40"),
+            (b"PONG", Stage::Connected) => (Stage::Connected, b"430[]"),
             (b"PING", _) => {
                 put_line(&mut self.out, &[b"PONG"]);
                 return Ok(());

@@ -25,7 +25,7 @@ pub(super) struct Polling {
     post: Exchange,
     posting: bool,
     /// A GET is in flight.
-    asking: bool,
+    get_in_flight: bool,
     /// No further request is made.
     paused: bool,
     /// The next body to post.
@@ -53,11 +53,11 @@ impl Polling {
             poll: Exchange::default(),
             post: Exchange::default(),
             posting: false,
-            asking: false,
+            get_in_flight: false,
             paused: false,
             pending: Vec::new(),
         };
-        polling.ask();
+        polling.send_get();
         polling
     }
 
@@ -89,20 +89,20 @@ impl Polling {
     ) -> Result<(), ClientError> {
         match channel {
             Channel::Main => {
-                if let Some(body) = self.poll.answer(bytes)? {
-                    self.asking = false;
+                if let Some(body) = self.poll.read_response(bytes)? {
+                    self.get_in_flight = false;
                     self.handle_body(&body, session, on_event)?;
-                    self.ask();
+                    self.send_get();
                 }
             }
             Channel::Post => {
-                if self.post.answer(bytes)?.is_some() {
+                if self.post.read_response(bytes)?.is_some() {
                     self.posting = false;
                 }
             }
             Channel::Upgrade => {}
         }
-        self.tell();
+        self.flush();
         Ok(())
     }
 
@@ -141,8 +141,8 @@ impl Polling {
     }
 
     /// Whether polling is paused and no request is in flight.
-    pub(super) fn is_quiet(&self) -> bool {
-        self.paused && !self.asking && !self.posting
+    pub(super) fn is_idle(&self) -> bool {
+        self.paused && !self.get_in_flight && !self.posting
     }
 
     /// Moves the buffered outgoing packets to another transport.
@@ -158,16 +158,16 @@ impl Polling {
     }
 
     /// Writes the next GET, unless polling is paused.
-    fn ask(&mut self) {
-        let Polling { host, sid, poll, paused: false, asking, .. } = self else { return };
-        *asking = true;
+    fn send_get(&mut self) {
+        let Polling { host, sid, poll, paused: false, get_in_flight, .. } = self else { return };
+        *get_in_flight = true;
         let sid = sid.as_deref().map(|sid| format!("&sid={sid}")).unwrap_or_default();
         let request = format!("GET {PATH}&transport=polling{sid} HTTP/1.1\r\nHost: {host}\r\n\r\n");
         poll.out.extend_from_slice(request.as_bytes());
     }
 
     /// Writes a POST with all pending packets, unless one is in flight.
-    pub(super) fn tell(&mut self) {
+    pub(super) fn flush(&mut self) {
         let Polling { host, sid: Some(sid), post, posting: false, paused: false, pending, .. } = self else { return };
         if pending.is_empty() {
             return;
@@ -185,7 +185,7 @@ impl Polling {
 
 impl Exchange {
     /// Buffers response bytes, and returns the body once it is complete.
-    fn answer(&mut self, bytes: &[u8]) -> Result<Option<Vec<u8>>, ClientError> {
+    fn read_response(&mut self, bytes: &[u8]) -> Result<Option<Vec<u8>>, ClientError> {
         self.rest.extend_from_slice(bytes);
         let Some(end) = memmem::find(&self.rest, b"\r\n\r\n") else {
             return match self.rest.len() > HTTP_HEAD_MAX {

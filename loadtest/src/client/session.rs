@@ -7,7 +7,7 @@ use std::rc::Rc;
 use serde::Deserialize;
 
 use super::{ClientError, Event, msgpack};
-use crate::client::dialect::{Dialect, Wish};
+use crate::client::dialect::{Dialect, JoinOptions};
 
 /// The ack id of a join. Members never publish, so it cannot collide with the id of a publish.
 const JOIN_ID: u64 = 0;
@@ -24,8 +24,8 @@ pub(crate) struct Script {
 
 impl Script {
     /// The script of a member: connects to `namespace` and joins a room.
-    pub(crate) fn member(host: &str, dialect: &Dialect, namespace: &str, wish: &Wish<'_>) -> Script {
-        let join = dialect.join_packet(namespace, JOIN_ID, wish);
+    pub(crate) fn member(host: &str, dialect: &Dialect, namespace: &str, options: &JoinOptions<'_>) -> Script {
+        let join = dialect.join_packet(namespace, JOIN_ID, options);
         Script { join: Some(join.into()), ..Script::publisher(host, dialect, namespace) }
     }
 
@@ -64,15 +64,15 @@ impl Script {
 
 /// The private session id and last offset that a client sends for connection state recovery.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Ticket {
+pub(crate) struct RecoveryState {
     pid: String,
     /// The recovery offset of the last event; empty if there was no event.
     offset: Vec<u8>,
 }
 
-impl Ticket {
+impl RecoveryState {
     /// Stores the recovery offset, which the server appends to every event as its last argument.
-    fn note(&mut self, packet: &[u8]) {
+    fn record_offset(&mut self, packet: &[u8]) {
         let last = packet.strip_suffix(b"\"]").and_then(|rest| Some(&rest[memchr::memrchr(b'"', rest)? + 1..]));
         if let Some(last) = last {
             self.offset.clear();
@@ -81,7 +81,7 @@ impl Ticket {
     }
 
     /// Returns the CONNECT packet with `pid` and `offset` added to its auth payload.
-    fn shown_with(&self, connect: &[u8]) -> Vec<u8> {
+    fn connect_packet(&self, connect: &[u8]) -> Vec<u8> {
         let object = connect.strip_suffix(b"}").unwrap_or(connect);
         let comma: &[u8] = if object.ends_with(b"{") { b"" } else { b"," };
         let pid = [b"\"pid\":\"", self.pid.as_bytes(), b"\""].concat();
@@ -94,7 +94,7 @@ impl Ticket {
 }
 
 #[derive(Deserialize)]
-struct Welcome {
+struct ConnectReply {
     pid: Option<String>,
 }
 
@@ -105,7 +105,7 @@ pub(super) struct Session {
     stage: Stage,
     probed: bool,
     /// Recovery state of the previous session until the CONNECT reply arrives, then of this session.
-    ticket: Option<Box<Ticket>>,
+    recovery: Option<Box<RecoveryState>>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -124,13 +124,13 @@ pub(super) struct Outbox<'a> {
 }
 
 impl Session {
-    pub(super) fn new(script: Rc<Script>, ticket: Option<Box<Ticket>>) -> Session {
-        Session { script, stage: Stage::Opening, probed: false, ticket }
+    pub(super) fn new(script: Rc<Script>, recovery: Option<Box<RecoveryState>>) -> Session {
+        Session { script, stage: Stage::Opening, probed: false, recovery }
     }
 
     /// Takes the state needed to recover this session, if the server offers recovery.
-    pub(super) fn take_ticket(&mut self) -> Option<Box<Ticket>> {
-        self.ticket.take()
+    pub(super) fn take_recovery(&mut self) -> Option<Box<RecoveryState>> {
+        self.recovery.take()
     }
 
     /// Whether the server has replied to the upgrade probe.
@@ -139,7 +139,7 @@ impl Session {
     }
 
     /// The join packet, if its ack is still missing.
-    pub(super) fn join_again(&self) -> Option<Rc<[u8]>> {
+    pub(super) fn pending_join(&self) -> Option<Rc<[u8]>> {
         self.script.join.clone().filter(|_| self.stage == Stage::Joining)
     }
 
@@ -174,7 +174,7 @@ impl Session {
         on_event: &mut impl FnMut(Event<'_>),
     ) -> Result<(), ClientError> {
         // A recoverable session must decode events to read their recovery offset.
-        if !self.script.msgpack || (self.ticket.is_none() && msgpack::is_event(bytes)) {
+        if !self.script.msgpack || (self.recovery.is_none() && msgpack::is_event(bytes)) {
             on_event(Event::Message(bytes));
             return Ok(());
         }
@@ -196,23 +196,23 @@ impl Session {
     ) -> Result<(), ClientError> {
         match packet {
             [b'4', b'2', ..] => {
-                if let Some(ticket) = &mut self.ticket {
-                    ticket.note(packet);
+                if let Some(recovery) = &mut self.recovery {
+                    recovery.record_offset(packet);
                 }
                 on_event(Event::Message(packet));
             }
-            [b'4', b'3', answer @ ..] => self.handle_answer(answer, on_event)?,
+            [b'4', b'3', ack @ ..] => self.handle_ack(ack, on_event)?,
             [b'2', rest @ ..] => (outbox.put)(outbox.out, &[b"3", rest]),
             b"3probe" => self.probed = true,
             [b'0', ..] if self.stage == Stage::Opening => {
                 self.stage = Stage::Connecting;
-                match &self.ticket {
-                    Some(ticket) => self.send(outbox, &[&ticket.shown_with(&self.script.connect)], None)?,
+                match &self.recovery {
+                    Some(recovery) => self.send(outbox, &[&recovery.connect_packet(&self.script.connect)], None)?,
                     None => self.send(outbox, &[&self.script.connect], None)?,
                 }
             }
             [b'4', b'0', ..] if self.stage == Stage::Connecting => {
-                let recovered = self.handle_welcome(packet);
+                let recovered = self.handle_connect_reply(packet);
                 on_event(Event::Connected { recovered });
                 self.stage = match &self.script.join {
                     Some(join) if !recovered => {
@@ -234,31 +234,31 @@ impl Session {
     }
 
     /// Stores the private session id from the CONNECT reply. Returns whether the previous session was recovered.
-    fn handle_welcome(&mut self, packet: &[u8]) -> bool {
+    fn handle_connect_reply(&mut self, packet: &[u8]) -> bool {
         // A client without an auth payload does not use recovery, so skip parsing the reply.
         if !self.script.connect.ends_with(b"}") {
             return false;
         }
-        let welcome = memchr::memchr(b'{', packet).and_then(|start| serde_json::from_slice(&packet[start..]).ok());
-        let before = self.ticket.take();
-        let Some(Welcome { pid: Some(pid) }) = welcome else { return false };
+        let reply = memchr::memchr(b'{', packet).and_then(|start| serde_json::from_slice(&packet[start..]).ok());
+        let before = self.recovery.take();
+        let Some(ConnectReply { pid: Some(pid) }) = reply else { return false };
         let recovered = before.as_ref().is_some_and(|before| before.pid == pid);
-        self.ticket = if recovered { before } else { Some(Box::new(Ticket { pid, offset: Vec::new() })) };
+        self.recovery = if recovered { before } else { Some(Box::new(RecoveryState { pid, offset: Vec::new() })) };
         recovered
     }
 
-    fn handle_answer(&mut self, answer: &[u8], on_event: &mut impl FnMut(Event<'_>)) -> Result<(), ClientError> {
-        let (id, body) = split_answer(answer).ok_or(ClientError::Packet)?;
+    fn handle_ack(&mut self, ack: &[u8], on_event: &mut impl FnMut(Event<'_>)) -> Result<(), ClientError> {
+        let (id, body) = split_ack(ack).ok_or(ClientError::Packet)?;
         if self.stage != Stage::Joining || id != JOIN_ID {
-            on_event(Event::Answer { id, body });
+            on_event(Event::Ack { id, body });
             return Ok(());
         }
-        let answer = self.script.dialect.answer(body);
-        match answer.refusal {
+        let ack = self.script.dialect.parse_ack(body);
+        match ack.refusal {
             Some(code) => Err(ClientError::Refused(code)),
             None => {
                 self.stage = Stage::Ready;
-                on_event(Event::Joined { history: answer.history });
+                on_event(Event::Joined { history: ack.history });
                 Ok(())
             }
         }
@@ -266,12 +266,12 @@ impl Session {
 }
 
 /// Splits `[/namespace,]id[…]` into the ack id and the array.
-fn split_answer(answer: &[u8]) -> Option<(u64, &[u8])> {
-    let answer = match answer.first()? {
-        b'/' => &answer[memchr::memchr(b',', answer)? + 1..],
-        _ => answer,
+fn split_ack(ack: &[u8]) -> Option<(u64, &[u8])> {
+    let ack = match ack.first()? {
+        b'/' => &ack[memchr::memchr(b',', ack)? + 1..],
+        _ => ack,
     };
-    let digits = answer.iter().take_while(|byte| byte.is_ascii_digit()).count();
-    let id = std::str::from_utf8(&answer[..digits]).ok()?.parse().ok()?;
-    Some((id, &answer[digits..]))
+    let digits = ack.iter().take_while(|byte| byte.is_ascii_digit()).count();
+    let id = std::str::from_utf8(&ack[..digits]).ok()?.parse().ok()?;
+    Some((id, &ack[digits..]))
 }

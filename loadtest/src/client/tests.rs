@@ -8,8 +8,8 @@ const UPGRADE: &[u8] = b"HTTP/1.1 101 Switching Protocols\r\nUpgrade: websocket\
 const OPEN: &str = r#"0{"sid":"abc","upgrades":[],"pingInterval":300,"pingTimeout":200,"maxPayload":1000000}"#;
 
 fn member(transport: Transport, namespace: &str) -> Client {
-    let wish = Wish { room: "r", history: 0, presence: false };
-    Client::new(transport, Rc::new(Script::member("host:1", &Dialect::Room, namespace, &wish)), None)
+    let options = JoinOptions { room: "r", history: 0, presence: false };
+    Client::new(transport, Rc::new(Script::member("host:1", &Dialect::Room, namespace, &options)), None)
 }
 
 /// A server's text frame.
@@ -33,7 +33,7 @@ fn feed(client: &mut Client, channel: Channel, bytes: &[u8], size: usize) -> Res
                 Event::Connected { recovered: true } => "recovered".to_owned(),
                 Event::Joined { history } => format!("joined with {history}"),
                 Event::Message(packet) => String::from_utf8_lossy(packet).into_owned(),
-                Event::Answer { id, body } => format!("answer {id} {}", String::from_utf8_lossy(body)),
+                Event::Ack { id, body } => format!("answer {id} {}", String::from_utf8_lossy(body)),
             });
         })?;
     }
@@ -56,7 +56,7 @@ fn written(out: &mut Vec<u8>) -> Vec<String> {
 }
 
 #[test]
-fn a_member_joins_and_receives_however_the_bytes_are_cut() {
+fn a_member_joins_and_receives_however_the_bytes_are_split() {
     let long = format!("42[\"m\",\"{}\"]", "x".repeat(70_000));
     let packets =
         [OPEN, r#"40{"sid":"s"}"#, r#"430[{"ok":true,"epoch":"e","offset":4}]"#, "2", "42[\"m\",\"a\"]", &long];
@@ -72,7 +72,7 @@ fn a_member_joins_and_receives_however_the_bytes_are_cut() {
 }
 
 #[test]
-fn a_namespace_stands_before_everything() {
+fn packets_carry_the_namespace_prefix() {
     let mut client = member(Transport::WebSocket, "/chat");
     client.output(Channel::Main).clear();
     let packets =
@@ -84,18 +84,18 @@ fn a_namespace_stands_before_everything() {
 }
 
 #[test]
-fn a_join_is_asked_again_only_while_it_is_open() {
+fn a_join_is_resent_only_while_unacked() {
     let mut client = member(Transport::WebSocket, "/");
-    assert!(!client.join_again());
+    assert!(!client.resend_join());
     let connected = [UPGRADE, &frame(OPEN), &frame("40{}")].concat();
     feed(&mut client, Channel::Main, &connected, 1000).unwrap();
-    assert!(client.join_again());
+    assert!(client.resend_join());
     feed(&mut client, Channel::Main, &frame(r#"430[{"ok":true}]"#), 1000).unwrap();
-    assert!(!client.join_again());
+    assert!(!client.resend_join());
 }
 
 #[test]
-fn a_no_ends_the_client_with_the_reason() {
+fn a_refusal_ends_the_client_with_the_reason() {
     let after_open = |packets: &[&str]| {
         let frames: Vec<u8> = packets.iter().flat_map(|packet| frame(packet)).collect();
         let mut client = member(Transport::WebSocket, "/");
@@ -111,7 +111,7 @@ fn a_no_ends_the_client_with_the_reason() {
 }
 
 #[test]
-fn an_answer_that_is_no_upgrade_ends_the_client_with_its_status() {
+fn a_failed_upgrade_ends_the_client_with_the_http_status() {
     let mut client = member(Transport::WebSocket, "/");
     let refused = b"HTTP/1.1 503 Service Unavailable\r\nContent-Length: 0\r\n\r\n";
     let error = feed(&mut client, Channel::Main, refused, 1000).unwrap_err();
@@ -167,20 +167,20 @@ fn a_polling_client_survives_the_end_of_an_idle_post_connection_and_of_nothing_e
 }
 
 #[test]
-fn a_polling_answer_that_is_an_error_or_has_no_length_ends_the_client() {
-    for answer in [
+fn an_invalid_polling_response_ends_the_client() {
+    for reply in [
         "HTTP/1.1 400 Bad Request\r\nContent-Length: 2\r\n\r\n{}",
         "HTTP/1.1 200 OK\r\n\r\n",
         "HTTP/1.1 200 OK\r\nContent-Length: 99999999999\r\n\r\n",
         "HTTP/1.1 200 OK\r\nContent-Length: 5\r\n\r\n0nope",
     ] {
         let mut client = member(Transport::Polling, "/");
-        assert!(feed(&mut client, Channel::Main, answer.as_bytes(), 1000).is_err(), "{answer}");
+        assert!(feed(&mut client, Channel::Main, reply.as_bytes(), 1000).is_err(), "{reply}");
     }
 }
 
 #[test]
-fn an_upgrading_member_polls_until_the_probe_is_answered_and_then_only_speaks_websocket() {
+fn an_upgrading_member_switches_to_websocket_after_the_probe() {
     let text = |client: &mut Client, channel| String::from_utf8(std::mem::take(client.output(channel))).unwrap();
     let mut client = member(Transport::Upgrade, "/");
     assert!(text(&mut client, Channel::Main).contains("transport=polling HTTP"));
@@ -208,13 +208,13 @@ fn an_upgrading_member_polls_until_the_probe_is_answered_and_then_only_speaks_we
 }
 
 #[test]
-fn a_client_shows_who_it_was_and_how_far_it_got_and_joins_only_where_it_is_not_recovered() {
-    let wish = Wish { room: "r", history: 0, presence: false };
-    let script = Rc::new(Script::member("host:1", &Dialect::Room, "/", &wish).with_auth(r#"{"recovery":true}"#));
-    let connect = |ticket, welcome: &str| {
-        let mut client = Client::new(Transport::WebSocket, Rc::clone(&script), ticket);
+fn a_reconnecting_client_sends_pid_and_offset_and_rejoins_only_if_not_recovered() {
+    let options = JoinOptions { room: "r", history: 0, presence: false };
+    let script = Rc::new(Script::member("host:1", &Dialect::Room, "/", &options).with_auth(r#"{"recovery":true}"#));
+    let connect = |recovery, reply: &str| {
+        let mut client = Client::new(Transport::WebSocket, Rc::clone(&script), recovery);
         client.output(Channel::Main).clear();
-        let bytes = [UPGRADE, &frame(OPEN), &frame(welcome)].concat();
+        let bytes = [UPGRADE, &frame(OPEN), &frame(reply)].concat();
         let log = feed(&mut client, Channel::Main, &bytes, 1000).unwrap();
         let packets = written(client.output(Channel::Main));
         (client, log, packets)
@@ -223,22 +223,22 @@ fn a_client_shows_who_it_was_and_how_far_it_got_and_joins_only_where_it_is_not_r
     assert_eq!(packets, [r#"40{"recovery":true}"#, r#"420["room:join",{"room":"r"}]"#]);
     let packets = [frame(r#"430[{"ok":true}]"#), frame(r#"42["m","a","t1"]"#), frame(r#"42["m","b","t2"]"#)].concat();
     feed(&mut first, Channel::Main, &packets, 1000).unwrap();
-    let ticket = first.take_ticket();
+    let recovery = first.take_recovery();
 
-    let (_, log, packets) = connect(ticket.clone(), r#"40{"sid":"s","pid":"p1"}"#);
+    let (_, log, packets) = connect(recovery.clone(), r#"40{"sid":"s","pid":"p1"}"#);
     assert_eq!(packets, [r#"40{"recovery":true,"pid":"p1","offset":"t2"}"#]);
     assert_eq!(log, ["recovered"]);
-    let (mut other, log, packets) = connect(ticket, r#"40{"sid":"s","pid":"p2"}"#);
+    let (mut other, log, packets) = connect(recovery, r#"40{"sid":"s","pid":"p2"}"#);
     assert_eq!((log.as_slice(), packets.len()), (&["connected".to_owned()][..], 2), "a new session joins again");
-    assert_ne!(other.take_ticket(), None);
+    assert_ne!(other.take_recovery(), None);
     let (mut third, ..) = connect(None, r#"40{"sid":"s"}"#);
-    assert_eq!(third.take_ticket(), None, "this server does not offer recovery");
+    assert_eq!(third.take_recovery(), None, "this server does not offer recovery");
 }
 
 #[test]
-fn a_member_at_a_nats_server_subscribes_and_receives_however_the_bytes_are_cut() {
-    let wish = Wish { room: "r", history: 0, presence: false };
-    let script = Rc::new(Script::member("host:1", &Dialect::Nats, "/", &wish));
+fn a_nats_member_subscribes_and_receives_however_the_bytes_are_split() {
+    let options = JoinOptions { room: "r", history: 0, presence: false };
+    let script = Rc::new(Script::member("host:1", &Dialect::Nats, "/", &options));
     let bytes =
         b"INFO {\"version\":\"2.9\"} \r\nPONG\r\nPING\r\nPONG\r\nMSG r 1 5\r\na\r\nb!\r\nINFO {}\r\nMSG r 1 0\r\n\r\n";
     for size in [1, 2, 7, bytes.len()] {
@@ -248,8 +248,8 @@ fn a_member_at_a_nats_server_subscribes_and_receives_however_the_bytes_are_cut()
             feed(&mut client, Channel::Main, bytes, size).unwrap(),
             ["connected", "joined with 0", "a\r\nb!", ""]
         );
-        let said = b"CONNECT {\"verbose\":false}\r\nPING\r\nSUB r 1\r\nPING\r\nPONG\r\n";
-        assert_eq!(client.output(Channel::Main), said, "in pieces of {size}");
+        let sent = b"CONNECT {\"verbose\":false}\r\nPING\r\nSUB r 1\r\nPING\r\nPONG\r\n";
+        assert_eq!(client.output(Channel::Main), sent, "in pieces of {size}");
     }
     for bad in
         ["-ERR 'Parser Error'\r\n", "MSG r 1 many\r\n", "MSG r 1 99999999999\r\n", "HTTP/1.1 400 Bad Request\r\n"]

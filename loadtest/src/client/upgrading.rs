@@ -29,7 +29,7 @@ pub(super) struct Upgrading {
     websocket: Option<WebSocket>,
     stage: Stage,
     /// An empty buffer, returned as the WebSocket's output until the WebSocket exists.
-    nothing: Vec<u8>,
+    no_output: Vec<u8>,
 }
 
 impl Upgrading {
@@ -40,7 +40,7 @@ impl Upgrading {
             polling: Polling::new(host),
             websocket: None,
             stage: Stage::Polling,
-            nothing: Vec::new(),
+            no_output: Vec::new(),
         }
     }
 
@@ -52,7 +52,7 @@ impl Upgrading {
     pub(super) fn output(&mut self, channel: Channel) -> &mut Vec<u8> {
         match (channel, &mut self.websocket) {
             (Channel::Upgrade, Some(websocket)) => websocket.output(),
-            (Channel::Upgrade, None) => &mut self.nothing,
+            (Channel::Upgrade, None) => &mut self.no_output,
             (Channel::Main | Channel::Post, _) => self.polling.output(channel),
         }
     }
@@ -65,8 +65,8 @@ impl Upgrading {
     }
 
     /// Sends pending packets over polling; see [`Polling::flush`].
-    pub(super) fn tell(&mut self) {
-        self.polling.tell();
+    pub(super) fn flush(&mut self) {
+        self.polling.flush();
     }
 
     pub(super) fn handle_end(&mut self, channel: Channel) -> Result<(), ClientError> {
@@ -89,14 +89,14 @@ impl Upgrading {
             (Channel::Upgrade, None) => {}
             (Channel::Main | Channel::Post, _) => self.polling.handle_bytes(channel, bytes, session, on_event)?,
         }
-        self.go_on(session.is_probed());
+        self.advance(session.is_probed());
         Ok(())
     }
 
     /// Advances the upgrade through every stage whose condition is met.
-    fn go_on(&mut self, probed: bool) {
+    fn advance(&mut self, probed: bool) {
         if self.websocket.is_none() {
-            self.websocket = self.polling.sid().map(|sid| WebSocket::taking_over(&self.host, sid));
+            self.websocket = self.polling.sid().map(|sid| WebSocket::for_session(&self.host, sid));
         }
         let Some(websocket) = &mut self.websocket else { return };
         if self.stage == Stage::Polling && websocket.is_open() {
@@ -107,7 +107,7 @@ impl Upgrading {
             self.polling.pause();
             self.stage = Stage::Pausing;
         }
-        if self.stage == Stage::Pausing && self.polling.is_quiet() {
+        if self.stage == Stage::Pausing && self.polling.is_idle() {
             websocket.send(b"5");
             self.polling.hand_over(websocket.outbox());
             self.stage = Stage::Done;

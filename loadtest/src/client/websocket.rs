@@ -4,7 +4,7 @@ use memchr::memmem;
 use protocol::engine::frame::{Opcode, next_frame, put_masked, put_masked_text};
 
 use super::session::{Outbox, Session};
-use super::{ClientError, Event, HTTP_HEAD_MAX, PATH, read_whole};
+use super::{ClientError, Event, HTTP_HEAD_MAX, PATH, read_buffered};
 
 /// A fixed mask is safe: masking protects proxies from browser scripts, and this client runs no scripts.
 const MASK: [u8; 4] = [0x5a, 0xc3, 0x3c, 0xa5];
@@ -23,12 +23,12 @@ pub(super) struct WebSocket {
 impl WebSocket {
     /// A connection whose upgrade request is ready to be written.
     pub(super) fn new(host: &str) -> WebSocket {
-        WebSocket::ask(host, "")
+        WebSocket::with_query(host, "")
     }
 
     /// A connection that upgrades the polling session `sid`.
-    pub(super) fn taking_over(host: &str, sid: &str) -> WebSocket {
-        WebSocket::ask(host, &format!("&sid={sid}"))
+    pub(super) fn for_session(host: &str, sid: &str) -> WebSocket {
+        WebSocket::with_query(host, &format!("&sid={sid}"))
     }
 
     /// Whether the server has accepted the HTTP upgrade.
@@ -36,7 +36,7 @@ impl WebSocket {
         self.upgraded
     }
 
-    fn ask(host: &str, session: &str) -> WebSocket {
+    fn with_query(host: &str, session: &str) -> WebSocket {
         let request = format!(
             "GET {PATH}&transport=websocket{session} HTTP/1.1\r\nHost: {host}\r\nConnection: Upgrade\r\nUpgrade: websocket\r\n\
              Sec-WebSocket-Version: 13\r\nSec-WebSocket-Key: {KEY}\r\n\r\n"
@@ -64,7 +64,7 @@ impl WebSocket {
         on_event: &mut impl FnMut(Event<'_>),
     ) -> Result<(), ClientError> {
         let rest = std::mem::take(&mut self.rest);
-        self.rest = read_whole(rest, bytes, |bytes| self.read(bytes, session, on_event))?;
+        self.rest = read_buffered(rest, bytes, |bytes| self.read(bytes, session, on_event))?;
         Ok(())
     }
 

@@ -10,7 +10,7 @@ use crate::wire::Spec;
 ///
 /// # Errors
 /// A worker is unreachable or has a different key.
-pub(super) fn reach(settings: &Settings, view: &mut View) -> Result<Vec<Remote>, RunError> {
+pub(super) fn connect_remotes(settings: &Settings, view: &mut View) -> Result<Vec<Remote>, RunError> {
     let Some(key_file) = &settings.worker_key_file else { return Ok(Vec::new()) };
     let key = remote::read_key(key_file).map_err(RunError::Remote)?;
     let mut remotes = Vec::new();

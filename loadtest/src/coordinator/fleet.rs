@@ -15,31 +15,31 @@ use tokio::time::timeout;
 use tokio_util::task::TaskTracker;
 
 use crate::remote::Remote;
-use crate::wire::{Notice, Order, Spec};
+use crate::wire::{Spec, WorkerCommand, WorkerEvent};
 
 /// Capacity of the event channel. When it is full, backpressure reaches the workers.
-const NOTICES_MAX: usize = 256;
+const EVENTS_MAX: usize = 256;
 /// How long a worker may take to close its connections.
-const END_PATIENCE: Duration = Duration::from_secs(5);
+const EXIT_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// All workers of a run.
 pub(super) struct Fleet {
     workers: Vec<Worker>,
-    notices: mpsc::Receiver<(usize, Heard)>,
+    events: mpsc::Receiver<(usize, Received)>,
 }
 
 struct Worker {
     /// The local process, killed on drop. `None` for a remote worker, which exits when its connection closes.
     child: Option<Child>,
-    orders: Box<dyn AsyncWrite + Send + Unpin>,
+    commands: Box<dyn AsyncWrite + Send + Unpin>,
 }
 
 /// One item read from a worker's stdout.
 #[derive(Debug)]
-enum Heard {
-    Notice(Notice),
+enum Received {
+    Event(WorkerEvent),
     /// The stream ended or contained an invalid line.
-    Gone(String),
+    Closed(String),
 }
 
 /// A worker failed; the run cannot go on.
@@ -50,7 +50,7 @@ pub(crate) enum FleetError {
     Start(std::io::Error),
     /// Writing a command to the worker failed.
     #[error("cannot reach worker {worker}: {error}")]
-    Order {
+    Send {
         /// The worker's index.
         worker: usize,
         /// The write error.
@@ -58,7 +58,7 @@ pub(crate) enum FleetError {
     },
     /// The worker exited unexpectedly.
     #[error("worker {worker} failed: {reason}")]
-    Gone {
+    Exited {
         /// The worker's index.
         worker: usize,
         /// The worker's error message, or why its output ended.
@@ -77,17 +77,17 @@ impl Fleet {
         tasks: &TaskTracker,
     ) -> Result<Fleet, FleetError> {
         let program = std::env::current_exe().map_err(FleetError::Start)?;
-        let (heard, notices) = mpsc::channel(NOTICES_MAX);
-        let mut fleet = Fleet { workers: Vec::new(), notices };
+        let (sender, events) = mpsc::channel(EVENTS_MAX);
+        let mut fleet = Fleet { workers: Vec::new(), events };
         let mut remotes = remotes.into_iter();
         for (index, mut spec) in specs.into_iter().enumerate() {
             if let Some(remote) = remotes.next() {
                 remote.stream.set_nonblocking(true).map_err(FleetError::Start)?;
-                let (notices, orders) = TcpStream::from_std(remote.stream).map_err(FleetError::Start)?.into_split();
-                tasks.spawn(listen(index, BufReader::new(notices).lines(), heard.clone()));
-                fleet.workers.push(Worker { child: None, orders: Box::new(orders) });
+                let (events, commands) = TcpStream::from_std(remote.stream).map_err(FleetError::Start)?.into_split();
+                tasks.spawn(listen(index, BufReader::new(events).lines(), sender.clone()));
+                fleet.workers.push(Worker { child: None, commands: Box::new(commands) });
                 spec.clock_offset_ns = remote.clock_offset_ns;
-                fleet.order_one(index, &Order::Setup(Box::new(spec))).await?;
+                fleet.send_to(index, &WorkerCommand::Setup(Box::new(spec))).await?;
                 continue;
             }
             let mut command = std::process::Command::new(&program);
@@ -96,9 +96,9 @@ impl Fleet {
             let (Some(stdin), Some(stdout)) = (child.stdin.take(), child.stdout.take()) else {
                 return Err(FleetError::Start(std::io::ErrorKind::BrokenPipe.into()));
             };
-            tasks.spawn(listen(index, BufReader::new(stdout).lines(), heard.clone()));
-            fleet.workers.push(Worker { child: Some(child), orders: Box::new(stdin) });
-            fleet.order_one(index, &Order::Setup(Box::new(spec))).await?;
+            tasks.spawn(listen(index, BufReader::new(stdout).lines(), sender.clone()));
+            fleet.workers.push(Worker { child: Some(child), commands: Box::new(stdin) });
+            fleet.send_to(index, &WorkerCommand::Setup(Box::new(spec))).await?;
         }
         Ok(fleet)
     }
@@ -112,9 +112,9 @@ impl Fleet {
     ///
     /// # Errors
     /// A worker has exited.
-    pub(super) async fn order(&mut self, order: &Order) -> Result<(), FleetError> {
+    pub(super) async fn send_all(&mut self, command: &WorkerCommand) -> Result<(), FleetError> {
         for worker in 0..self.workers.len() {
-            self.order_one(worker, order).await?;
+            self.send_to(worker, command).await?;
         }
         Ok(())
     }
@@ -123,31 +123,31 @@ impl Fleet {
     ///
     /// # Errors
     /// A worker has exited.
-    pub(super) async fn next(&mut self) -> Result<(usize, Notice), FleetError> {
-        match self.notices.recv().await {
-            Some((worker, Heard::Notice(Notice::Fatal(reason)) | Heard::Gone(reason))) => {
-                Err(FleetError::Gone { worker, reason })
+    pub(super) async fn next(&mut self) -> Result<(usize, WorkerEvent), FleetError> {
+        match self.events.recv().await {
+            Some((worker, Received::Event(WorkerEvent::Fatal(reason)) | Received::Closed(reason))) => {
+                Err(FleetError::Exited { worker, reason })
             }
-            Some((worker, Heard::Notice(notice))) => Ok((worker, notice)),
-            None => Err(FleetError::Gone { worker: 0, reason: "all workers have exited".to_owned() }),
+            Some((worker, Received::Event(event))) => Ok((worker, event)),
+            None => Err(FleetError::Exited { worker: 0, reason: "all workers have exited".to_owned() }),
         }
     }
 
     /// Closes the workers' stdin and waits for them to exit, so that their resource usage counts towards this process.
     pub(super) async fn end(self) {
-        let Fleet { workers, notices: _heard_until_the_end } = self;
+        let Fleet { workers, events: _heard_until_the_end } = self;
         let children: Vec<Option<Child>> = workers.into_iter().map(|worker| worker.child).collect();
         for mut child in children.into_iter().flatten() {
             // A worker that hangs is killed on drop.
-            let _ = timeout(END_PATIENCE, child.wait()).await;
+            let _ = timeout(EXIT_TIMEOUT, child.wait()).await;
         }
     }
 
-    async fn order_one(&mut self, worker: usize, order: &Order) -> Result<(), FleetError> {
-        let failed = |error| FleetError::Order { worker, error };
-        let mut line = serde_json::to_vec(order).map_err(|error| failed(error.into()))?;
+    async fn send_to(&mut self, worker: usize, command: &WorkerCommand) -> Result<(), FleetError> {
+        let failed = |error| FleetError::Send { worker, error };
+        let mut line = serde_json::to_vec(command).map_err(|error| failed(error.into()))?;
         line.push(b'\n');
-        self.workers[worker].orders.write_all(&line).await.map_err(failed)
+        self.workers[worker].commands.write_all(&line).await.map_err(failed)
     }
 }
 
@@ -155,18 +155,18 @@ impl Fleet {
 async fn listen<R: AsyncRead + Unpin>(
     worker: usize,
     mut lines: Lines<BufReader<R>>,
-    heard: mpsc::Sender<(usize, Heard)>,
+    sender: mpsc::Sender<(usize, Received)>,
 ) {
     loop {
         let next = match lines.next_line().await {
             Ok(Some(line)) => {
-                serde_json::from_str(&line).map_or_else(|error| Heard::Gone(error.to_string()), Heard::Notice)
+                serde_json::from_str(&line).map_or_else(|error| Received::Closed(error.to_string()), Received::Event)
             }
-            Ok(None) => Heard::Gone("it exited".to_owned()),
-            Err(error) => Heard::Gone(error.to_string()),
+            Ok(None) => Received::Closed("it exited".to_owned()),
+            Err(error) => Received::Closed(error.to_string()),
         };
-        let last = matches!(next, Heard::Gone(_));
-        if heard.send((worker, next)).await.is_err() || last {
+        let last = matches!(next, Received::Closed(_));
+        if sender.send((worker, next)).await.is_err() || last {
             return;
         }
     }

@@ -16,15 +16,15 @@ use tokio_util::task::TaskTracker;
 
 use self::fleet::Fleet;
 use crate::clock;
-use crate::marks::Marks;
+use crate::marks::MarkFile;
 use crate::plan::Segment;
 use crate::server::{Metrics, ServerError, Servers, Usage, change};
 use crate::settings::Settings;
-use crate::step::{Arrival, Measured, Step};
+use crate::step::{Measured, RampTotals, Step};
 use crate::timeline::{MarkKind, Recorder, Timeline};
 use crate::view::View;
-use crate::watch::Watch;
-use crate::wire::{Grown, Notice, Order, Pace, Phase, Published, Settled};
+use crate::watch::Sampler;
+use crate::wire::{Pace, Phase, PublishResult, RampResult, ReceiveResult, WorkerCommand, WorkerEvent};
 
 pub(crate) use self::fleet::FleetError;
 
@@ -33,7 +33,7 @@ const LEAD_NS: u64 = 100_000_000;
 /// Interval at which the live view is redrawn and polled for keys.
 const FRAME: Duration = Duration::from_millis(200);
 /// How long to wait for clients to reconnect before the next measurement.
-const RETURN_PATIENCE_NS: u64 = 15_000_000_000;
+const RECONNECT_TIMEOUT_NS: u64 = 15_000_000_000;
 
 /// The results of a run.
 #[derive(Debug)]
@@ -83,13 +83,13 @@ pub(crate) async fn run(
                 coordinator.ramp(*to, *over).await?;
                 // After the first measurement, missing members fail the next step instead of discarding the results.
                 if steps.is_empty() {
-                    coordinator.demand_somebody()?;
+                    coordinator.require_members()?;
                 }
             }
             Segment::Hold { duration } => {
                 if settings.storm.is_some() {
                     // Members disconnected by the previous storm must not count as absent in this measurement.
-                    coordinator.regather().await?;
+                    coordinator.await_reconnects().await?;
                 }
                 let step = coordinator.measure(*duration, settings.pace).await?;
                 let stop = settings.stops_at_failure && !step.passes();
@@ -114,8 +114,8 @@ pub(crate) struct Coordinator<'a> {
     /// Server usage before any client connected.
     idle: Option<Usage>,
     metrics_before: Metrics,
-    watch: Watch,
-    marks: Option<Marks>,
+    sampler: Sampler,
+    marks: Option<MarkFile>,
     interrupt: CancellationToken,
     halted: bool,
     recorder: Recorder,
@@ -123,7 +123,7 @@ pub(crate) struct Coordinator<'a> {
     seconds: Interval,
     frames: Interval,
     ramp: Ramp,
-    arrival: Arrival,
+    arrival: RampTotals,
     next_run: u32,
 }
 
@@ -166,10 +166,10 @@ impl<'a> Coordinator<'a> {
         let idle = servers.usage()?;
         let metrics_before = servers.metrics()?;
         let specs = (0..settings.procs).map(|worker| enlist::spec(settings, worker)).collect();
-        let remotes = enlist::reach(settings, view)?;
+        let remotes = enlist::connect_remotes(settings, view)?;
         let fleet = Fleet::start(specs, remotes, tasks).await?;
-        let watch = Watch::start(&settings.admins, &settings.server_pids, tasks);
-        let recorder = Recorder::new(fleet.size(), watch.names(), clock::now_ns());
+        let sampler = Sampler::start(&settings.admins, &settings.server_pids, tasks);
+        let recorder = Recorder::new(fleet.size(), sampler.names(), clock::now_ns());
         let every = |period| {
             let mut every = interval(period);
             every.set_missed_tick_behavior(MissedTickBehavior::Delay);
@@ -182,8 +182,8 @@ impl<'a> Coordinator<'a> {
             servers,
             idle,
             metrics_before,
-            watch,
-            marks: settings.marks.clone().map(Marks::follow),
+            sampler,
+            marks: settings.marks.clone().map(MarkFile::follow),
             interrupt,
             halted: false,
             recorder,
@@ -191,7 +191,7 @@ impl<'a> Coordinator<'a> {
             seconds: every(Duration::from_secs(1)),
             frames: every(FRAME),
             ramp: Ramp::default(),
-            arrival: Arrival::default(),
+            arrival: RampTotals::default(),
             next_run: run_id(),
         })
     }
@@ -209,10 +209,10 @@ impl<'a> Coordinator<'a> {
         let over_ns = u64::try_from(over.as_nanos()).unwrap_or(u64::MAX);
         self.ramp = Ramp { from: self.ramp.to, to, start_ns: clock::now_ns(), over_ns };
         self.mark(format!("to {to} members"));
-        self.fleet.order(&Order::Grow { members: to, over_ns }).await?;
-        let grown: Vec<Box<Grown>> =
-            self.gather(|notice| if let Notice::Grown(grown) = notice { Some(grown) } else { None }).await?;
-        self.arrival = Arrival::new(grown.iter().map(AsRef::as_ref));
+        self.fleet.send_all(&WorkerCommand::Grow { members: to, over_ns }).await?;
+        let grown: Vec<Box<RampResult>> =
+            self.gather(|event| if let WorkerEvent::Grown(grown) = event { Some(grown) } else { None }).await?;
+        self.arrival = RampTotals::new(grown.iter().map(AsRef::as_ref));
         Ok(())
     }
 
@@ -220,7 +220,7 @@ impl<'a> Coordinator<'a> {
     ///
     /// # Errors
     /// No member joined; the error lists the connection failures.
-    pub(crate) fn demand_somebody(&self) -> Result<(), RunError> {
+    pub(crate) fn require_members(&self) -> Result<(), RunError> {
         if self.ramp.to > 0 && self.arrival.joined == 0 && !self.is_interrupted() {
             return Err(RunError::NoConnection(self.arrival.reasons_text()));
         }
@@ -231,10 +231,10 @@ impl<'a> Coordinator<'a> {
     ///
     /// # Errors
     /// A worker failed.
-    pub(crate) async fn regather(&mut self) -> Result<(), RunError> {
-        let end_ns = clock::now_ns() + RETURN_PATIENCE_NS;
+    pub(crate) async fn await_reconnects(&mut self) -> Result<(), RunError> {
+        let end_ns = clock::now_ns() + RECONNECT_TIMEOUT_NS;
         while self.recorder.members() < self.ramp.to && clock::now_ns() < end_ns && !self.is_interrupted() {
-            self.step(|_, _| {}).await?;
+            self.handle_next(|_, _| {}).await?;
         }
         Ok(())
     }
@@ -247,8 +247,8 @@ impl<'a> Coordinator<'a> {
         let run = self.next_run;
         self.next_run = self.next_run.wrapping_add(1);
         let duration_ns = u64::try_from(duration.as_nanos()).unwrap_or(u64::MAX);
-        self.fleet.order(&Order::Begin(Phase { run, pace, duration_ns })).await?;
-        self.gather(|notice| matches!(notice, Notice::Armed).then_some(())).await?;
+        self.fleet.send_all(&WorkerCommand::Begin(Phase { run, pace, duration_ns })).await?;
+        self.gather(|event| matches!(event, WorkerEvent::Armed).then_some(())).await?;
         let before = self.servers.usage().ok().flatten();
         let start_ns = clock::now_ns() + LEAD_NS;
         self.mark(match pace {
@@ -259,14 +259,14 @@ impl<'a> Coordinator<'a> {
             let at_ns = start_ns + u64::try_from(storm.at.as_nanos()).unwrap_or(0);
             self.recorder.mark(MarkKind::Plan, format!("storm {storm}"), at_ns);
         }
-        self.fleet.order(&Order::Go { start_ns }).await?;
-        let published: Vec<Box<Published>> = self
-            .gather(|notice| if let Notice::Published(published) = notice { Some(published) } else { None })
+        self.fleet.send_all(&WorkerCommand::Go { start_ns }).await?;
+        let published: Vec<Box<PublishResult>> = self
+            .gather(|event| if let WorkerEvent::Published(published) = event { Some(published) } else { None })
             .await?;
         let accounts = published.iter().flat_map(|one| one.accounts.iter().cloned()).collect();
-        self.fleet.order(&Order::Settle(accounts)).await?;
-        let settled: Vec<Box<Settled>> =
-            self.gather(|notice| if let Notice::Settled(settled) = notice { Some(settled) } else { None }).await?;
+        self.fleet.send_all(&WorkerCommand::Settle(accounts)).await?;
+        let settled: Vec<Box<ReceiveResult>> =
+            self.gather(|event| if let WorkerEvent::Settled(settled) = event { Some(settled) } else { None }).await?;
         let after = self.servers.usage().ok().flatten();
         let now_ns = clock::now_ns();
         let step = Step::new(
@@ -302,11 +302,11 @@ impl<'a> Coordinator<'a> {
 
     /// Waits until every worker has sent an event that `pick` accepts. Meanwhile it shows progress and handles
     /// interrupts.
-    async fn gather<T>(&mut self, pick: impl Fn(Notice) -> Option<T>) -> Result<Vec<T>, RunError> {
+    async fn gather<T>(&mut self, pick: impl Fn(WorkerEvent) -> Option<T>) -> Result<Vec<T>, RunError> {
         let mut picked: BTreeMap<usize, T> = BTreeMap::new();
         while picked.len() < self.fleet.size() {
-            self.step(|worker, notice| {
-                if let Some(value) = pick(notice) {
+            self.handle_next(|worker, event| {
+                if let Some(value) = pick(event) {
                     picked.insert(worker, value);
                 }
             })
@@ -316,19 +316,19 @@ impl<'a> Coordinator<'a> {
     }
 
     /// Handles one worker event, timer or interrupt. Events other than ticks are passed to `take`.
-    async fn step(&mut self, take: impl FnOnce(usize, Notice)) -> Result<(), RunError> {
+    async fn handle_next(&mut self, take: impl FnOnce(usize, WorkerEvent)) -> Result<(), RunError> {
         // Every arm is cancel-safe: a channel, timers and a token.
         tokio::select! {
-            heard = self.fleet.next() => {
-                let (worker, notice) = heard?;
-                match notice {
-                    Notice::Tick(tick) => self.recorder.handle_tick(worker, *tick),
-                    notice @ (Notice::Clock { .. }
-                    | Notice::Grown(_)
-                    | Notice::Armed
-                    | Notice::Published(_)
-                    | Notice::Settled(_)
-                    | Notice::Fatal(_)) => take(worker, notice),
+            received = self.fleet.next() => {
+                let (worker, event) = received?;
+                match event {
+                    WorkerEvent::Tick(tick) => self.recorder.handle_tick(worker, *tick),
+                    event @ (WorkerEvent::Clock { .. }
+                    | WorkerEvent::Grown(_)
+                    | WorkerEvent::Armed
+                    | WorkerEvent::Published(_)
+                    | WorkerEvent::Settled(_)
+                    | WorkerEvent::Fatal(_)) => take(worker, event),
                 }
             }
             _ = self.seconds.tick() => self.close_second(),
@@ -340,7 +340,7 @@ impl<'a> Coordinator<'a> {
             () = self.interrupt.cancelled(), if !self.halted => {
                 self.halted = true;
                 self.view.note("interrupted: finishing the current measurement");
-                self.fleet.order(&Order::Halt).await?;
+                self.fleet.send_all(&WorkerCommand::Halt).await?;
             }
         }
         Ok(())
@@ -348,11 +348,11 @@ impl<'a> Coordinator<'a> {
 
     fn close_second(&mut self) {
         let now_ns = clock::now_ns();
-        let (nodes, events) = self.watch.second();
+        let (nodes, events) = self.sampler.second();
         self.recorder.close_second(self.ramp.members_at(now_ns), nodes, now_ns);
-        let said = self.marks.iter_mut().flat_map(Marks::read);
+        let lines = self.marks.iter_mut().flat_map(MarkFile::read);
         let marks = events.into_iter().map(|text| (MarkKind::Server, text));
-        for (kind, text) in marks.chain(said.map(|text| (MarkKind::User, text))) {
+        for (kind, text) in marks.chain(lines.map(|text| (MarkKind::User, text))) {
             self.view.mark(&text);
             self.recorder.mark(kind, text, now_ns);
         }
@@ -374,7 +374,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_plan_wants_more_members_as_its_ramp_goes_on() {
+    fn planned_members_are_interpolated_along_a_ramp() {
         let ramp = Ramp { from: 1000, to: 500, start_ns: 100, over_ns: 100 };
         assert_eq!([0, 100, 150, 200, 900].map(|now| ramp.members_at(now)), [1000, 1000, 750, 500, 500]);
         assert_eq!(Ramp { to: 7, ..Ramp::default() }.members_at(0), 7);

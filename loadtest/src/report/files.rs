@@ -17,7 +17,7 @@ const PARTS: [(&str, &[&str]); 2] = [
     ("/*script*/", &[include_str!("../../assets/report/plot.js"), include_str!("../../assets/report/page.js")]),
 ];
 /// The placeholder for the JSON report.
-const PLACE: &str = "/*report*/null";
+const REPORT_PLACEHOLDER: &str = "/*report*/null";
 
 /// Why a report cannot be read or written.
 #[derive(Debug, thiserror::Error)]
@@ -32,7 +32,7 @@ pub(crate) enum FileError {
     },
     /// The file is not a loadtest report.
     #[error("{path} is not a report of `loadtest run --json`: {reason}")]
-    Other {
+    NotAReport {
         /// The file.
         path: PathBuf,
         /// Why the content was rejected.
@@ -42,21 +42,21 @@ pub(crate) enum FileError {
 
 /// A JSON report, both as text and parsed.
 #[derive(Debug)]
-pub(crate) struct Written {
+pub(crate) struct JsonReport {
     text: String,
     /// The parsed document.
     pub(crate) value: Value,
 }
 
-impl Written {
+impl JsonReport {
     /// Parses a JSON report.
     ///
     /// # Errors
     /// The text is not JSON or was not written by this tool.
-    pub(crate) fn parse(text: String) -> Result<Written, String> {
+    pub(crate) fn parse(text: String) -> Result<JsonReport, String> {
         let value: Value = serde_json::from_str(&text).map_err(|error| error.to_string())?;
         match value["tool"]["name"].as_str() {
-            Some(env!("CARGO_PKG_NAME")) => Ok(Written { text, value }),
+            Some(env!("CARGO_PKG_NAME")) => Ok(JsonReport { text, value }),
             Some(_) | None => Err("`tool.name` is not `loadtest`".to_owned()),
         }
     }
@@ -65,29 +65,29 @@ impl Written {
     ///
     /// # Errors
     /// The file cannot be read or is not a report.
-    pub(crate) fn read(path: &Path) -> Result<Written, FileError> {
+    pub(crate) fn read(path: &Path) -> Result<JsonReport, FileError> {
         let text = crate::input::read_text(path).map_err(|error| FileError::Io { path: path.to_owned(), error })?;
-        Written::parse(text).map_err(|reason| FileError::Other { path: path.to_owned(), reason })
+        JsonReport::parse(text).map_err(|reason| FileError::NotAReport { path: path.to_owned(), reason })
     }
 }
 
 /// Renders a report in one file format.
-type Form = fn(&Written) -> String;
+type Renderer = fn(&JsonReport) -> String;
 
 /// Writes every requested file; `-` is stdout.
 ///
 /// # Errors
 /// A file cannot be written. The other files are still written.
-pub(crate) fn write(report: &Written, outputs: &Outputs) -> Result<(), FileError> {
+pub(crate) fn write(report: &JsonReport, outputs: &Outputs) -> Result<(), FileError> {
     let Outputs { json, html, csv, md, hgrm } = outputs;
-    let forms: [(&Option<PathBuf>, Form); 5] =
+    let renderers: [(&Option<PathBuf>, Renderer); 5] =
         [(json, |report| report.text.clone()), (html, page), (csv, series), (md, table), (hgrm, percentiles)];
     let mut outcome = Ok(());
-    for (path, form) in forms {
+    for (path, render) in renderers {
         let Some(path) = path else { continue };
         let written = match path.to_str() {
-            Some("-") => super::write_all(&mut std::io::stdout(), &form(report)),
-            Some(_) | None => std::fs::write(path, form(report)),
+            Some("-") => super::write_all(&mut std::io::stdout(), &render(report)),
+            Some(_) | None => std::fs::write(path, render(report)),
         };
         if let Err(error) = written {
             outcome = Err(FileError::Io { path: path.clone(), error });
@@ -97,14 +97,14 @@ pub(crate) fn write(report: &Written, outputs: &Outputs) -> Result<(), FileError
 }
 
 /// Renders a self-contained HTML page.
-fn page(report: &Written) -> String {
+fn page(report: &JsonReport) -> String {
     let page = PARTS.iter().fold(PAGE.to_owned(), |page, (place, parts)| page.replacen(place, &parts.concat(), 1));
     // Escape `<`, so that the report cannot close the script element.
-    page.replacen(PLACE, &report.text.replace('<', "\\u003c"), 1)
+    page.replacen(REPORT_PLACEHOLDER, &report.text.replace('<', "\\u003c"), 1)
 }
 
 /// Renders CSV with one row per second and a group of columns per server.
-fn series(report: &Written) -> String {
+fn series(report: &JsonReport) -> String {
     let report = &report.value;
     const OWN: [&str; 11] = [
         "at_s",
@@ -127,22 +127,22 @@ fn series(report: &Written) -> String {
     for second in items(&report["timeline"]["seconds"]) {
         let own = OWN.iter().map(|name| second[*name].clone());
         let servers = items(&second["nodes"]);
-        let told = servers.iter().flat_map(|node| NODE.map(|name| node[name].clone()));
-        let cells = own.chain(told).map(|value| if value.is_null() { String::new() } else { value.to_string() });
+        let per_server = servers.iter().flat_map(|node| NODE.map(|name| node[name].clone()));
+        let cells = own.chain(per_server).map(|value| if value.is_null() { String::new() } else { value.to_string() });
         out += &(cells.collect::<Vec<_>>().join(",") + "\n");
     }
     out
 }
 
 /// The steps as a Markdown table, for a pull request.
-fn table(report: &Written) -> String {
+fn table(report: &JsonReport) -> String {
     let report = &report.value;
     let mut out = format!("**{}**\n\n", report["conclusion"].as_str().unwrap_or_default());
     out += "| members | delivered/s | p50 ms | p99 ms | max ms | lost | out of order | server cores |\n";
     out += "|--:|--:|--:|--:|--:|--:|--:|--:|\n";
     for step in report["steps"].as_array().into_iter().flatten() {
-        let cell = |place: &str, form: fn(f64) -> String| {
-            step.pointer(place).and_then(Value::as_f64).map_or_else(|| "–".to_owned(), form)
+        let cell = |place: &str, render: fn(f64) -> String| {
+            step.pointer(place).and_then(Value::as_f64).map_or_else(|| "–".to_owned(), render)
         };
         // Writing to a string cannot fail.
         let _ = writeln!(
@@ -163,7 +163,7 @@ fn table(report: &Written) -> String {
 }
 
 /// The latency of deliveries in the last step, in HdrHistogram's text form.
-fn percentiles(report: &Written) -> String {
+fn percentiles(report: &JsonReport) -> String {
     let step = report.value["steps"].as_array().and_then(|steps| steps.last()).unwrap_or(&Value::Null);
     let all = step["latency"]["deliver"]["count"].as_f64().unwrap_or_default();
     let mut out = format!("{:>12} {:>14} {:>10} {:>14}\n\n", "Value", "Percentile", "TotalCount", "1/(1-Percentile)");
@@ -181,7 +181,7 @@ mod tests {
     use super::*;
     use serde_json::json;
 
-    fn report() -> Written {
+    fn report() -> JsonReport {
         let report = json!({
             "tool": {"name": "loadtest"},
             "conclusion": "PASS </script>",
@@ -192,13 +192,13 @@ mod tests {
                 "seconds": [{"at_s": 1.0, "members": 7, "nodes": [{"up": true, "cores": 0.5}]}],
             },
         });
-        Written::parse(report.to_string()).unwrap()
+        JsonReport::parse(report.to_string()).unwrap()
     }
 
     #[test]
     fn the_page_holds_the_report_and_nothing_in_it_can_end_the_script() {
         let page = page(&report());
-        assert!(page.contains(r"PASS \u003c/script>") && !page.contains(PLACE));
+        assert!(page.contains(r"PASS \u003c/script>") && !page.contains(REPORT_PLACEHOLDER));
         assert!(!page.contains("src=\"http") && !page.contains("href=\"http"), "the page must be self-contained");
     }
 
@@ -222,17 +222,17 @@ mod tests {
     fn percentiles_are_those_of_the_last_step_and_the_largest_has_no_rarity() {
         let step = json!({"latency": {"deliver": {"count": 200}}, "spectrum": {"deliver": [[0.75, 1.5], [1.0, 20.0]]}});
         let report = json!({"tool": {"name": "loadtest"}, "steps": [{}, step]});
-        let text = percentiles(&Written::parse(report.to_string()).unwrap());
+        let text = percentiles(&JsonReport::parse(report.to_string()).unwrap());
         let lines: Vec<Vec<&str>> = text.lines().skip(2).map(|line| line.split_whitespace().collect()).collect();
         assert_eq!(lines, [&["1.500", "0.750000000000", "150", "4.00"][..], &["20.000", "1.000000000000", "200"]]);
     }
 
     #[test]
-    fn another_file_is_no_report() {
+    fn other_files_are_rejected_as_reports() {
         let folder = tempfile::tempdir().unwrap();
         let path = folder.path().join("other.json");
         std::fs::write(&path, "{}").unwrap();
-        assert!(matches!(Written::read(&path), Err(FileError::Other { .. })));
-        assert!(matches!(Written::read(&folder.path().join("none")), Err(FileError::Io { .. })));
+        assert!(matches!(JsonReport::read(&path), Err(FileError::NotAReport { .. })));
+        assert!(matches!(JsonReport::read(&folder.path().join("none")), Err(FileError::Io { .. })));
     }
 }

@@ -4,7 +4,7 @@ mod files;
 mod json;
 mod text;
 
-pub(crate) use files::{FileError, Written, write};
+pub(crate) use files::{FileError, JsonReport, write};
 pub(crate) use json::{Document, machine, schema};
 pub(crate) use text::{conclusion, heading, report, second_line, step_line};
 
@@ -113,7 +113,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn numbers_are_as_long_as_people_read_them() {
+    fn numbers_are_formatted_for_reading() {
         assert_eq!([0.0, 999.0, 1000.0, 1_234_567.0, -4321.0].map(count), ["0", "999", "1,000", "1,234,567", "-4,321"]);
         assert_eq!([0.123, 12.34, 1234.5].map(milliseconds), ["0.12", "12.3", "1,234"]);
         assert_eq!([0.0, 1000.0, 1536.0, 3e9].map(bytes), ["0 B", "1000 B", "1.5 KiB", "2.8 GiB"]);

@@ -12,7 +12,7 @@ use crate::timeline::Second;
 use crate::wire::Pace;
 
 /// The baseline that the `baseline` preset compares against: 2,500 to 3,500 connections per Socket.IO process.
-const TALK: (u32, u32) = (2500, 3500);
+const BASELINE_CONNECTIONS: (u32, u32) = (2500, 3500);
 
 /// Starling's counter of connections closed for reading too slowly.
 const SLOW_CLOSED: &str = "starling_slow_consumers_closed_total";
@@ -42,7 +42,7 @@ pub(crate) fn heading(settings: &Settings) -> String {
         settings.transport,
         settings.dialect,
         settings.history,
-        habits(settings),
+        behavior(settings),
         settings.procs,
         machine.cores,
         machine.memory_bytes >> 30,
@@ -51,7 +51,7 @@ pub(crate) fn heading(settings: &Settings) -> String {
 }
 
 /// The optional client behavior settings, for the heading.
-fn habits(settings: &Settings) -> String {
+fn behavior(settings: &Settings) -> String {
     let slow = settings.slow.map(|slow| format!("  slow {slow}"));
     let churn = settings.churn_s.map(|stay| format!("  each stays {stay} s on average"));
     let storm = settings.storm.map(|storm| format!("  storm {storm}"));
@@ -90,7 +90,7 @@ pub(crate) fn second_line(second: &Second) -> String {
 pub(crate) fn step_line(settings: &Settings, step: &Step) -> String {
     let multiple = match settings.preset.as_str() {
         "baseline" => {
-            let (against_most, against_least) = multiple_of_talk(step.members);
+            let (against_most, against_least) = multiple_of_baseline(step.members);
             format!(
                 " = {against_most:.1}-{against_least:.1}x the baseline of 2,500-3,500 connections per Socket.IO \
                  process"
@@ -135,8 +135,8 @@ fn pace(pace: Pace) -> String {
 }
 
 /// `members` as a multiple of the upper and of the lower end of [`BASELINE_CONNECTIONS`].
-fn multiple_of_talk(members: u32) -> (f64, f64) {
-    (f64::from(members) / f64::from(TALK.1), f64::from(members) / f64::from(TALK.0))
+fn multiple_of_baseline(members: u32) -> (f64, f64) {
+    (f64::from(members) / f64::from(BASELINE_CONNECTIONS.1), f64::from(members) / f64::from(BASELINE_CONNECTIONS.0))
 }
 
 /// The whole report.
@@ -202,7 +202,7 @@ fn write_step(out: &mut String, settings: &Settings, step: &Step) -> std::fmt::R
     write_latency(out, "connect", &step.latency.connect)?;
     write_latency(out, "join", &step.latency.join)?;
     write_latency(out, "reconnect", &step.latency.reconnect)?;
-    write_moves(out, step)?;
+    write_churn(out, step)?;
     let history = step.history.map_or_else(String::new, |(fewest, most)| format!("  history items {fewest}-{most}"));
     if step.retries + step.joins_resent > 0 || step.history.is_some() {
         let failures = &step.connect_failures;
@@ -228,7 +228,7 @@ fn write_step(out: &mut String, settings: &Settings, step: &Step) -> std::fmt::R
 }
 
 /// Writes the lines for churn, reconnects, slow readers and presence, where they apply.
-fn write_moves(out: &mut String, step: &Step) -> std::fmt::Result {
+fn write_churn(out: &mut String, step: &Step) -> std::fmt::Result {
     if step.left + step.struck + step.returned + u64::from(step.away) > 0 {
         writeln!(
             out,
@@ -308,8 +308,8 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_last_step_of_the_baseline_is_five_to_seven_times_the_talk() {
-        let (against_most, against_least) = multiple_of_talk(17_500);
+    fn the_last_preset_step_is_five_to_seven_times_the_baseline() {
+        let (against_most, against_least) = multiple_of_baseline(17_500);
         assert!((against_most - 5.0).abs() < 1e-9 && (against_least - 7.0).abs() < 1e-9);
     }
 }

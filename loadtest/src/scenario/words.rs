@@ -64,19 +64,19 @@ impl fmt::Debug for Auth {
 /// A raw value in a scenario file. `500` and `"500"` are equivalent.
 #[derive(Deserialize)]
 #[serde(untagged, expecting = "expected a string, a whole number or a list of whole numbers")]
-enum Plain {
+enum RawValue {
     Whole(i64),
     Text(String),
     List(Vec<i64>),
 }
 
-impl Plain {
+impl RawValue {
     /// The value as it would be written on the command line.
     fn into_text(self) -> String {
         match self {
-            Plain::Whole(number) => number.to_string(),
-            Plain::Text(text) => text,
-            Plain::List(numbers) => numbers.iter().map(ToString::to_string).collect::<Vec<_>>().join(", "),
+            RawValue::Whole(number) => number.to_string(),
+            RawValue::Text(text) => text,
+            RawValue::List(numbers) => numbers.iter().map(ToString::to_string).collect::<Vec<_>>().join(", "),
         }
     }
 }
@@ -85,12 +85,12 @@ impl Plain {
 pub(super) fn written<'de, D: Deserializer<'de>, T: FromStr<Err: fmt::Display>>(
     input: D,
 ) -> Result<Option<T>, D::Error> {
-    Plain::deserialize(input)?.into_text().parse().map(Some).map_err(D::Error::custom)
+    RawValue::deserialize(input)?.into_text().parse().map(Some).map_err(D::Error::custom)
 }
 
 /// Deserializes a duration with the parser that the command line uses.
 pub(super) fn duration<'de, D: Deserializer<'de>>(input: D) -> Result<Option<Duration>, D::Error> {
-    crate::input::duration(&Plain::deserialize(input)?.into_text()).map(Some).map_err(D::Error::custom)
+    crate::input::duration(&RawValue::deserialize(input)?.into_text()).map(Some).map_err(D::Error::custom)
 }
 
 /// Deserializes an enum variant name in any letter case.

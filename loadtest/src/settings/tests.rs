@@ -23,7 +23,7 @@ fn the_defaults_are_one_room_and_ten_messages_a_second() {
 }
 
 #[test]
-fn baseline_has_the_steps_of_the_talk_and_five_times_as_many() {
+fn the_baseline_preset_steps_from_2500_to_17500_members() {
     let settings = check("run baseline --target http://127.0.0.1:3000 --arrivals 2500 --duration 1s").unwrap();
     assert!(settings.plan.to_string().starts_with("0..2500@1s, hold 1s, 2500..3000@200ms, hold 1s, 3000..3500"));
     assert_eq!(settings.plan.peak(), 17_500);
@@ -38,14 +38,14 @@ fn every_preset_can_be_run_on_this_kind_of_machine() {
 }
 
 #[test]
-fn another_machine_needs_permission() {
+fn a_remote_target_needs_allow_remote() {
     let refused = check("run broadcast --target http://192.0.2.1:3000").unwrap_err();
     assert!(refused.contains("--allow-remote"), "{refused}");
     check("run broadcast --target http://192.0.2.1:3000 --allow-remote").unwrap();
 }
 
 #[test]
-fn members_that_fit_no_process_are_refused_with_what_would_do() {
+fn too_few_processes_is_an_error_that_suggests_procs() {
     let line = "run broadcast --target http://127.0.0.1:3000 --target http://127.0.0.1:3010 --members 30000";
     assert_eq!(check(line).unwrap().procs, 2);
     let refused = check(&format!("{line} --procs 1")).unwrap_err();
@@ -54,14 +54,14 @@ fn members_that_fit_no_process_are_refused_with_what_would_do() {
 }
 
 #[test]
-fn what_clients_say_of_themselves_is_in_no_report() {
+fn the_auth_payload_is_omitted_from_reports() {
     let settings = check(r#"run broadcast --target http://127.0.0.1:3000 --auth {"token":"s3cret"}"#).unwrap();
     assert_eq!(settings.auth, r#"{"token":"s3cret"}"#);
     assert!(!serde_json::to_string(&settings).unwrap().contains("s3cret"));
 }
 
 #[test]
-fn what_makes_no_sense_is_refused() {
+fn invalid_command_lines_are_rejected() {
     for line in [
         "run broadcast",
         "run nothing --target http://127.0.0.1:3000",
@@ -99,7 +99,7 @@ fn letter_case_is_ignored_and_tls_and_months_are_named() {
 }
 
 #[test]
-fn a_name_stands_for_each_of_its_servers_once() {
+fn a_host_name_resolves_to_each_server_once() {
     let parsed = |texts: &[&str]| texts.iter().map(|text| text.parse().unwrap()).collect::<Vec<SocketAddr>>();
     let found = parsed(&["10.0.0.2:1", "[fd00::2]:1", "10.0.0.1:1", "10.0.0.2:1"]);
     assert_eq!(servers(found), parsed(&["10.0.0.1:1", "10.0.0.2:1"]));

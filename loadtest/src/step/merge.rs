@@ -2,15 +2,15 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::Arrival;
+use super::RampTotals;
 use crate::stats::Latency;
-use crate::wire::{Published, Settled};
+use crate::wire::{PublishResult, ReceiveResult};
 
 /// Every distribution of a step by its name.
 pub(super) fn series(
-    arrival: &Arrival,
-    published: &[&Published],
-    settled: &[&Settled],
+    arrival: &RampTotals,
+    published: &[&PublishResult],
+    settled: &[&ReceiveResult],
 ) -> BTreeMap<&'static str, Latency> {
     let mut series: BTreeMap<&'static str, Latency> = BTreeMap::new();
     let mut merge = |name, latency: &Latency| series.entry(name).or_insert_with(Latency::new).merge(latency);
@@ -36,7 +36,7 @@ pub(super) fn series(
 }
 
 /// The distribution of each message's latency to its slowest member across all workers.
-fn last(settled: &[&Settled]) -> Latency {
+fn last(settled: &[&ReceiveResult]) -> Latency {
     let mut slowest: BTreeMap<u16, Vec<u32>> = BTreeMap::new();
     for (publisher, messages) in settled.iter().flat_map(|one| &one.slowest) {
         let all = slowest.entry(*publisher).or_default();
@@ -51,7 +51,7 @@ fn last(settled: &[&Settled]) -> Latency {
 }
 
 /// The highest number of distinct order hashes in any room.
-pub(super) fn orders(settled: &[&Settled]) -> u64 {
+pub(super) fn orders(settled: &[&ReceiveResult]) -> u64 {
     let mut rooms: BTreeMap<u32, BTreeSet<u64>> = BTreeMap::new();
     for (room, orders) in settled.iter().flat_map(|one| &one.orders) {
         rooms.entry(*room).or_default().extend(orders.keys());
@@ -60,7 +60,7 @@ pub(super) fn orders(settled: &[&Settled]) -> u64 {
 }
 
 /// The number of refused publishes by error code.
-pub(super) fn refusals(published: &[&Published]) -> BTreeMap<String, u64> {
+pub(super) fn refusals(published: &[&PublishResult]) -> BTreeMap<String, u64> {
     let mut codes = BTreeMap::new();
     for (code, times) in published.iter().flat_map(|one| &one.codes) {
         *codes.entry(code.clone()).or_default() += times;

@@ -2,7 +2,7 @@
 
 use super::*;
 use crate::args::{Cli, Command};
-use crate::wire::{Account, Moves};
+use crate::wire::{ChurnStats, PublisherTotals};
 use clap::Parser as _;
 
 fn settings(more: &str) -> Settings {
@@ -17,9 +17,9 @@ fn latency(milliseconds: &[u64]) -> Latency {
     latency
 }
 
-fn published() -> Published {
-    Published {
-        accounts: vec![Account { publisher: 0, sent: 10, refused: Vec::new() }],
+fn published() -> PublishResult {
+    PublishResult {
+        accounts: vec![PublisherTotals { publisher: 0, sent: 10, refused: Vec::new() }],
         slip: latency(&[1]),
         publish: latency(&[2]),
         unanswered: 0,
@@ -33,12 +33,12 @@ fn published() -> Published {
     }
 }
 
-fn settled(order: u64) -> Settled {
+fn settled(order: u64) -> ReceiveResult {
     let (connect, join, reconnect) = (Latency::new(), Latency::new(), latency(&[700]));
-    Settled {
+    ReceiveResult {
         present: 2,
         away: 0,
-        moves: Moves { left: 0, struck: 1, returned: 1, recovered: 0, failed: 0, connect, join, reconnect },
+        moves: ChurnStats { left: 0, struck: 1, returned: 1, recovered: 0, failed: 0, connect, join, reconnect },
         slow: SlowReaders::default(),
         notices: 0,
         members: 2,
@@ -55,12 +55,12 @@ fn settled(order: u64) -> Settled {
     }
 }
 
-fn step(settings: &Settings, published: &[Published], settled: &[Settled]) -> Step {
+fn step(settings: &Settings, published: &[PublishResult], settled: &[ReceiveResult]) -> Step {
     let measured = Measured {
         members: 4,
         pace: settings.pace,
         span_s: (1.0, 2.0),
-        arrival: Arrival::default(),
+        arrival: RampTotals::default(),
         published: published.iter().collect(),
         settled: settled.iter().collect(),
         usage: (None, None, None),
@@ -84,7 +84,7 @@ fn two_clean_workers_pass_and_add_up() {
 
 #[test]
 fn every_kind_of_fault_fails_its_own_expectation() {
-    type Fault = fn(&mut Published, &mut Settled);
+    type Fault = fn(&mut PublishResult, &mut ReceiveResult);
     let faults: [(&str, Fault); 8] = [
         ("absent==0", |_, settled| {
             settled.members = 1;
@@ -118,7 +118,7 @@ fn workers_whose_members_saw_another_order_are_caught() {
 
 #[test]
 fn the_last_member_of_a_message_may_be_in_any_worker() {
-    let slow = |times: &[u32]| Settled { slowest: BTreeMap::from([(0, times.to_vec())]), ..settled(1) };
+    let slow = |times: &[u32]| ReceiveResult { slowest: BTreeMap::from([(0, times.to_vec())]), ..settled(1) };
     let step = step(&settings(""), &[published()], &[slow(&[1000, 9000]), slow(&[5000, 2000, 0])]);
     assert_eq!(step.latency.last.count, 2);
     assert!((step.latency.last.max_ms - 9.0).abs() < 0.01, "{}", step.latency.last.max_ms);
@@ -127,9 +127,9 @@ fn the_last_member_of_a_message_may_be_in_any_worker() {
 
 #[test]
 fn a_late_or_a_busy_generator_makes_a_run_invalid() {
-    let late = Published { slip: latency(&[6; 100]), ..published() };
-    let busy = Published { cpu_ns: 960_000_000, ..published() };
-    let invalid = |more, published: &[Published]| {
+    let late = PublishResult { slip: latency(&[6; 100]), ..published() };
+    let busy = PublishResult { cpu_ns: 960_000_000, ..published() };
+    let invalid = |more, published: &[PublishResult]| {
         step(&settings(more), published, &[settled(1), settled(1)]).generator.invalid.len()
     };
     assert_eq!(invalid("", &[published(), published()]), 0);
@@ -139,15 +139,15 @@ fn a_late_or_a_busy_generator_makes_a_run_invalid() {
 }
 
 #[test]
-fn who_was_cut_off_is_missed_until_back() {
-    let away = Settled { away: 3, ..settled(1) };
+fn disconnected_members_count_as_away_until_they_reconnect() {
+    let away = ReceiveResult { away: 3, ..settled(1) };
     let step = step(&settings("--expect away==0 --expect reconnect.p95<500ms"), &[published()], &[settled(1), away]);
     assert_eq!(failed(&step), ["away==0", "reconnect.p95<500ms"]);
     assert_eq!((step.struck, step.returned, step.latency.reconnect.count), (2, 2, 2));
 }
 
 #[test]
-fn a_figure_that_was_not_measured_fails_what_is_expected_of_it() {
+fn an_unmeasured_metric_fails_the_step() {
     let step = step(&settings("--expect cpu_per_million<100"), &[published()], &[settled(1), settled(1)]);
     assert_eq!(failed(&step), ["cpu_per_million<100"]);
 }
@@ -155,9 +155,9 @@ fn a_figure_that_was_not_measured_fails_what_is_expected_of_it() {
 #[test]
 fn the_server_is_charged_for_the_measured_time_only() {
     let usage = |cpu_seconds, rss_bytes| Some(Usage { cpu_seconds, rss_bytes, rss_peak_bytes: 0, threads: 3 });
-    let figures = server((usage(1.0, 1000), usage(5.0, 6000), usage(7.0, 9000)), 4.0, 1_000_000, 5.0).unwrap();
-    assert!((figures.cpu_seconds_per_million - 2.0).abs() < 1e-9);
-    assert!((figures.cores - 0.5).abs() < 1e-9);
-    assert!((figures.rss_bytes_per_connection - 1000.0).abs() < 1e-9);
+    let usage_figures = server((usage(1.0, 1000), usage(5.0, 6000), usage(7.0, 9000)), 4.0, 1_000_000, 5.0).unwrap();
+    assert!((usage_figures.cpu_seconds_per_million - 2.0).abs() < 1e-9);
+    assert!((usage_figures.cores - 0.5).abs() < 1e-9);
+    assert!((usage_figures.rss_bytes_per_connection - 1000.0).abs() < 1e-9);
     assert!(server((usage(1.0, 0), None, usage(2.0, 0)), 1.0, 1, 1.0).is_none());
 }

@@ -67,7 +67,7 @@ pub(crate) struct Joins {
 
 impl Joins {
     /// Whether every client received every message, at the requested rate.
-    pub(crate) fn holds(&self) -> bool {
+    pub(crate) fn passes(&self) -> bool {
         self.whole == self.clients as usize
             && self.refused == 0
             && self.acked_per_second >= RATE_MIN * f64::from(self.asked_per_second)
@@ -138,14 +138,14 @@ pub(super) async fn run(args: &JoinsArgs) -> Result<Joins, TrialError> {
 /// Runs one client. Returns the number of history items it received.
 async fn client(args: &JoinsArgs, latency: &RefCell<Latency>) -> Result<u64, TrialError> {
     let mut peer = Peer::connect(args.target.target).await?;
-    let asked = clock::now_ns();
-    peer.say(&format!(r#"420["room:join",{{"room":"{ROOM}","history":{{"last":{}}}}}]"#, args.history)).await?;
+    let sent_ns = clock::now_ns();
+    peer.send(&format!(r#"420["room:join",{{"room":"{ROOM}","history":{{"last":{}}}}}]"#, args.history)).await?;
     let ack = peer.expect("430[", "the join ack").await?;
-    latency.borrow_mut().record_ns(clock::now_ns() - asked);
+    latency.borrow_mut().record_ns(clock::now_ns() - sent_ns);
     let mut next = None;
     let mut items = 0;
     for n in history(&ack).ok_or_else(|| unexpected("history items", &ack))? {
-        follows(&mut next, n)?;
+        check_next(&mut next, n)?;
         items += 1;
     }
     if items != u64::from(args.history) {
@@ -154,8 +154,8 @@ async fn client(args: &JoinsArgs, latency: &RefCell<Latency>) -> Result<u64, Tri
     let start = format!(r#"42["{EVENT}","#);
     for _ in 0..args.live {
         let packet = peer.expect(&start, "a message").await?;
-        let (n, _) = publisher::stamp(&packet[start.len()..]).ok_or_else(|| unexpected("a number", &packet))?;
-        follows(&mut next, n)?;
+        let (n, _) = publisher::parse_args(&packet[start.len()..]).ok_or_else(|| unexpected("a number", &packet))?;
+        check_next(&mut next, n)?;
     }
     Ok(items)
 }
@@ -163,19 +163,19 @@ async fn client(args: &JoinsArgs, latency: &RefCell<Latency>) -> Result<u64, Tri
 /// Extracts the sequence numbers of the history items in a join ack.
 fn history(ack: &str) -> Option<Vec<u64>> {
     #[derive(serde::Deserialize)]
-    struct Answer {
+    struct JoinAck {
         history: Vec<Item>,
     }
     #[derive(serde::Deserialize)]
     struct Item {
         args: (u64, u64, Box<RawValue>),
     }
-    let (answer,): (Answer,) = serde_json::from_str(ack.strip_prefix("430")?).ok()?;
-    Some(answer.history.into_iter().map(|item| item.args.0).collect())
+    let (parsed,): (JoinAck,) = serde_json::from_str(ack.strip_prefix("430")?).ok()?;
+    Some(parsed.history.into_iter().map(|item| item.args.0).collect())
 }
 
 /// Checks that `n` directly follows the previous sequence number.
-fn follows(next: &mut Option<u64>, n: u64) -> Result<(), TrialError> {
+fn check_next(next: &mut Option<u64>, n: u64) -> Result<(), TrialError> {
     match next.replace(n + 1) {
         Some(wanted) if wanted < n => Err(unexpected("no gap", &format!("{n} where {wanted} was next"))),
         Some(wanted) if wanted > n => Err(unexpected("no repeat", &format!("{n} where {wanted} was next"))),
@@ -192,16 +192,16 @@ mod tests {
     use super::*;
 
     #[test]
-    fn gaps_and_repeats_are_told_apart() {
+    fn gaps_and_repeats_are_distinguished() {
         let mut next = None;
-        follows(&mut next, 7).unwrap();
-        follows(&mut next, 8).unwrap();
-        assert!(follows(&mut next.clone(), 10).unwrap_err().to_string().contains("no gap"));
-        assert!(follows(&mut next, 8).unwrap_err().to_string().contains("no repeat"));
+        check_next(&mut next, 7).unwrap();
+        check_next(&mut next, 8).unwrap();
+        assert!(check_next(&mut next.clone(), 10).unwrap_err().to_string().contains("no gap"));
+        assert!(check_next(&mut next, 8).unwrap_err().to_string().contains("no repeat"));
     }
 
     #[test]
-    fn history_is_read_from_the_answer_to_a_join() {
+    fn history_is_read_from_the_join_ack() {
         let ack = r#"430[{"ok":true,"room":"trial","history":[{"offset":1,"event":"m","args":[4,9,"x"]}]}]"#;
         assert_eq!(history(ack), Some(vec![4]));
         assert_eq!(history(r#"430[{"ok":false,"code":"forbidden"}]"#), None);

@@ -18,7 +18,7 @@ use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
 use super::peer::Peer;
-use super::stalled::{join, measure, watch};
+use super::stalled::{join, measure, peak_rss_mib};
 use super::{EVENT, ROOM, Target, TrialError};
 use crate::clock;
 use crate::server::Servers;
@@ -27,12 +27,12 @@ use crate::stats::Latency;
 /// Messages in flight per publisher while capacity is measured.
 const WINDOW: u64 = 400;
 /// Warm-up time before capacity is measured.
-const SETTLE: Duration = Duration::from_secs(2);
-const FIND_OUT: Duration = Duration::from_secs(5);
+const WARM_UP: Duration = Duration::from_secs(2);
+const CAPACITY_WINDOW: Duration = Duration::from_secs(5);
 /// Number of members that join after the overload to measure latency.
 const READERS: u32 = 10;
 /// Delay before a new member retries after a failed join.
-const COMES_AGAIN: Duration = Duration::from_millis(250);
+const RETRY_DELAY: Duration = Duration::from_millis(250);
 /// Interval at which publishers send the messages that are due.
 const TICK: Duration = Duration::from_millis(1);
 /// Maximum number of messages per write; further due messages are held back.
@@ -42,9 +42,9 @@ const PONG: Duration = Duration::from_secs(10);
 /// Size of the buffer for discarded input.
 const SCRATCH: usize = 64 * 1024;
 /// After the overload, the publish rate is the capacity divided by this.
-const AFTERWARDS: u64 = 10;
+const RECOVERY_LOAD_DIVISOR: u64 = 10;
 /// The server has recovered after the first second with no refusals and a p99 latency of at most this.
-const CALM_MS: f64 = 50.0;
+const RECOVERED_P99_MS: f64 = 50.0;
 const RECOVERY_MAX_S: u64 = 10;
 const RECOVERY_TIMEOUT_S: u64 = 30;
 
@@ -78,8 +78,8 @@ pub(crate) struct OverloadArgs {
 pub(crate) struct Overload {
     /// Messages per second that the server accepts.
     capacity: u64,
-    /// Messages due during the overload. Each is `taken` (accepted), `refused` (as `overloaded` with a retry delay),
-    /// `strange` (any other reply) or `held_back` (not written or not yet acked).
+    /// Messages due during the overload. Each is `accepted` (accepted), `refused` (as `overloaded` with a retry delay),
+    /// `unexpected` (any other reply) or `held_back` (not written or not yet acked).
     offered: u64,
     taken: u64,
     refused: u64,
@@ -98,7 +98,7 @@ pub(crate) struct Overload {
 impl Overload {
     /// Whether the server refused the excess correctly, kept its clients, stayed within the memory limit and recovered
     /// in time.
-    pub(crate) fn holds(&self) -> bool {
+    pub(crate) fn passes(&self) -> bool {
         let too_much = self.refused > 0;
         let recovered = self.recovered_s.is_some_and(|seconds| seconds <= RECOVERY_MAX_S);
         too_much && self.strange == 0 && self.cut == 0 && self.peak_mib <= self.ceiling_mib && recovered
@@ -121,7 +121,7 @@ impl fmt::Display for Overload {
             write!(f, "; {} clients were disconnected", self.cut)?;
         }
         match &self.strange_answer {
-            Some(answer) => write!(f, "; {} unexpected replies, such as {answer}", self.strange),
+            Some(reply) => write!(f, "; {} unexpected replies, such as {reply}", self.strange),
             None => Ok(()),
         }
     }
@@ -140,90 +140,90 @@ enum Pace {
 #[derive(Clone, Copy, Debug, Default)]
 struct Tally {
     offered: u64,
-    taken: u64,
+    accepted: u64,
     refused: u64,
-    strange: u64,
+    unexpected: u64,
 }
 
 /// State shared by the trial's tasks.
-struct Stage {
+struct Shared {
     pace: Cell<Pace>,
     tally: Cell<Tally>,
-    strange_answer: RefCell<Option<String>>,
+    first_unexpected: RefCell<Option<String>>,
     /// Delivery latency at the members that join after the overload.
     latency: RefCell<Latency>,
-    over: CancellationToken,
+    done: CancellationToken,
     scratch: RefCell<Vec<u8>>,
 }
 
-impl Stage {
+impl Shared {
     fn count(&self, count: impl FnOnce(&mut Tally)) {
         let mut tally = self.tally.get();
         count(&mut tally);
         self.tally.set(tally);
     }
 
-    fn handle_answer(&self, answer: &str) {
-        let refused = answer.contains(r#""code":"overloaded""#) && answer.contains(r#""retry_ms":"#);
-        self.count(|tally| match answer.contains(r#""ok":true"#) {
-            true => tally.taken += 1,
+    fn handle_ack(&self, reply: &str) {
+        let refused = reply.contains(r#""code":"overloaded""#) && reply.contains(r#""retry_ms":"#);
+        self.count(|tally| match reply.contains(r#""ok":true"#) {
+            true => tally.accepted += 1,
             false if refused => tally.refused += 1,
-            false => tally.strange += 1,
+            false => tally.unexpected += 1,
         });
-        if self.tally.get().strange > 0 {
-            self.strange_answer.borrow_mut().get_or_insert_with(|| answer.to_owned());
+        if self.tally.get().unexpected > 0 {
+            self.first_unexpected.borrow_mut().get_or_insert_with(|| reply.to_owned());
         }
     }
 }
 
 /// Runs the trial.
 pub(super) async fn run(args: &OverloadArgs) -> Result<Overload, TrialError> {
-    let stage = Rc::new(Stage {
+    let shared = Rc::new(Shared {
         pace: Cell::new(Pace::Window(WINDOW)),
         tally: Cell::default(),
-        strange_answer: RefCell::default(),
+        first_unexpected: RefCell::default(),
         latency: RefCell::new(Latency::new()),
-        over: CancellationToken::new(),
+        done: CancellationToken::new(),
         scratch: RefCell::new(vec![0; SCRATCH]),
     });
     let (tracker, to) = (TaskTracker::new(), args.target.target);
     let mut clients = Vec::new();
     for _ in 0..args.members {
-        let (peer, stage) = (join(Peer::connect(to).await?).await?, stage.clone());
-        clients.push(tracker.spawn_local(async move { throw_away(peer, &stage).await }));
+        let (peer, shared) = (join(Peer::connect(to).await?).await?, shared.clone());
+        clients.push(tracker.spawn_local(async move { discard_input(peer, &shared).await }));
     }
     for _ in 0..args.publishers {
-        let (peer, stage) = (Peer::connect(to).await?, stage.clone());
-        clients.push(tracker.spawn_local(async move { publish(peer, &stage).await }));
+        let (peer, shared) = (Peer::connect(to).await?, shared.clone());
+        clients.push(tracker.spawn_local(async move { publish(peer, &shared).await }));
     }
-    sleep(SETTLE).await;
-    let before = stage.tally.get();
-    sleep(FIND_OUT).await;
-    let capacity = (stage.tally.get().taken - before.taken) / FIND_OUT.as_secs();
+    sleep(WARM_UP).await;
+    let before = shared.tally.get();
+    sleep(CAPACITY_WINDOW).await;
+    let capacity = (shared.tally.get().accepted - before.accepted) / CAPACITY_WINDOW.as_secs();
 
-    let before = stage.tally.get();
-    stage.pace.set(Pace::Rate(capacity * args.times / args.publishers.max(1)));
+    let before = shared.tally.get();
+    shared.pace.set(Pace::Rate(capacity * args.times / args.publishers.max(1)));
     let server = Servers::new(vec![args.server_pid], Vec::new());
-    let peak_mib = watch(&server, Duration::from_secs(args.seconds)).await?;
-    let after = stage.tally.get();
-    stage.pace.set(Pace::Rate((capacity / AFTERWARDS / args.publishers.max(1)).max(1)));
+    let peak_mib = peak_rss_mib(&server, Duration::from_secs(args.seconds)).await?;
+    let after = shared.tally.get();
+    shared.pace.set(Pace::Rate((capacity / RECOVERY_LOAD_DIVISOR / args.publishers.max(1)).max(1)));
     let over_ns = clock::now_ns();
     for _ in 0..READERS {
-        let stage = stage.clone();
-        clients.push(tracker.spawn_local(async move { come_and_measure(to, &stage).await }));
+        let shared = shared.clone();
+        clients.push(tracker.spawn_local(async move { join_and_measure(to, &shared).await }));
     }
-    let recovered_s = recover(&stage, over_ns).await;
+    let recovered_s = recover(&shared, over_ns).await;
 
-    stage.over.cancel();
+    shared.done.cancel();
     let mut cut = 0;
     for client in clients {
-        cut += u32::from(!client.await.is_ok_and(|lived| lived.is_ok()));
+        cut += u32::from(!client.await.is_ok_and(|result| result.is_ok()));
     }
     let [offered, taken, refused, strange] = [
         after.offered - before.offered,
-        after.taken - before.taken,
+        after.accepted - before.accepted,
         after.refused - before.refused,
-        after.strange - before.strange,
+        after.unexpected - before.unexpected,
     ];
     Ok(Overload {
         capacity,
@@ -232,7 +232,7 @@ pub(super) async fn run(args: &OverloadArgs) -> Result<Overload, TrialError> {
         refused,
         strange,
         held_back: offered.saturating_sub(taken + refused + strange),
-        strange_answer: stage.strange_answer.take(),
+        strange_answer: shared.first_unexpected.take(),
         cut,
         peak_mib,
         ceiling_mib: args.ceiling_mib,
@@ -241,76 +241,76 @@ pub(super) async fn run(args: &OverloadArgs) -> Result<Overload, TrialError> {
 }
 
 /// Joins and measures latency. Retries failed joins, because the server may still be short of memory.
-async fn come_and_measure(to: SocketAddr, stage: &Stage) -> Result<(), TrialError> {
+async fn join_and_measure(to: SocketAddr, shared: &Shared) -> Result<(), TrialError> {
     loop {
         match join(Peer::connect(to).await?).await {
-            Ok(peer) => return measure(peer, &stage.latency, &stage.over).await,
-            Err(error) if stage.over.is_cancelled() => return Err(error),
-            Err(_) => sleep(COMES_AGAIN).await,
+            Ok(peer) => return measure(peer, &shared.latency, &shared.done).await,
+            Err(error) if shared.done.is_cancelled() => return Err(error),
+            Err(_) => sleep(RETRY_DELAY).await,
         }
     }
 }
 
 /// Seconds from `since_ns` to the end of the first healthy second; `None` on timeout.
-async fn recover(stage: &Stage, since_ns: u64) -> Option<u64> {
+async fn recover(shared: &Shared, since_ns: u64) -> Option<u64> {
     let passed_s = || (clock::now_ns() - since_ns).div_ceil(1_000_000_000);
     while passed_s() < RECOVERY_TIMEOUT_S {
-        stage.latency.replace(Latency::new());
-        let before = stage.tally.get();
+        shared.latency.replace(Latency::new());
+        let before = shared.tally.get();
         sleep(Duration::from_secs(1)).await;
-        let (now, seen) = (stage.tally.get(), stage.latency.borrow().summary());
-        let all_taken = (now.refused, now.strange) == (before.refused, before.strange);
-        if all_taken && seen.count > 0 && seen.p99_ms <= CALM_MS {
+        let (now, seen) = (shared.tally.get(), shared.latency.borrow().summary());
+        let all_taken = (now.refused, now.unexpected) == (before.refused, before.unexpected);
+        if all_taken && seen.count > 0 && seen.p99_ms <= RECOVERED_P99_MS {
             return Some(passed_s());
         }
-        let (refused, taken) = (now.refused - before.refused, now.taken - before.taken);
+        let (refused, taken) = (now.refused - before.refused, now.accepted - before.accepted);
         eprintln!("{:>3} s after: {refused} refused, {taken} accepted, p99 {:.0} ms", passed_s(), seen.p99_ms);
     }
     None
 }
 
-async fn publish(mut peer: Peer, stage: &Stage) -> Result<(), TrialError> {
-    let (mut sent, mut answered) = (0, 0);
-    let (mut looked_ns, mut credit) = (clock::now_ns(), 0);
+async fn publish(mut peer: Peer, shared: &Shared) -> Result<(), TrialError> {
+    let (mut sent, mut acked) = (0, 0);
+    let (mut last_tick_ns, mut credit) = (clock::now_ns(), 0);
     let mut tick = interval(TICK);
-    while !stage.over.is_cancelled() {
+    while !shared.done.is_cancelled() {
         tick.tick().await;
         let now_ns = clock::now_ns();
-        let due = match stage.pace.get() {
-            Pace::Window(window) => window.saturating_sub(sent - answered),
+        let due = match shared.pace.get() {
+            Pace::Window(window) => window.saturating_sub(sent - acked),
             Pace::Rate(per_second) => {
-                credit += (now_ns - looked_ns) * per_second;
+                credit += (now_ns - last_tick_ns) * per_second;
                 let due = credit / 1_000_000_000;
                 credit %= 1_000_000_000;
                 due
             }
         };
-        looked_ns = now_ns;
-        stage.count(|tally| tally.offered += due);
+        last_tick_ns = now_ns;
+        shared.count(|tally| tally.offered += due);
         for _ in 0..due.min(AT_ONCE_MAX) {
             let args = format!(r#"[{sent},{now_ns},"{:.<90}"]"#, "");
             peer.queue(&format!(r#"42{sent}["room:publish",{{"room":"{ROOM}","event":"{EVENT}","args":{args}}}]"#));
             sent += 1;
         }
         peer.flush().await?;
-        peer.packets_at_hand(|answer| {
-            answered += 1;
-            stage.handle_answer(answer);
+        peer.read_available(|reply| {
+            acked += 1;
+            shared.handle_ack(reply);
         })?;
     }
     Ok(())
 }
 
 /// Runs a member that discards its input.
-async fn throw_away(mut peer: Peer, stage: &Stage) -> Result<(), TrialError> {
+async fn discard_input(mut peer: Peer, shared: &Shared) -> Result<(), TrialError> {
     let mut pong = interval(PONG);
     loop {
         tokio::select! {
-            () = stage.over.cancelled() => return Ok(()),
-            _ = pong.tick() => peer.say("3").await?,
+            () = shared.done.cancelled() => return Ok(()),
+            _ = pong.tick() => peer.send("3").await?,
             readable = peer.readable() => {
                 readable?;
-                peer.discard(&mut stage.scratch.borrow_mut())?;
+                peer.discard(&mut shared.scratch.borrow_mut())?;
             }
         }
     }

@@ -11,12 +11,12 @@ use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::{TcpSocket, TcpStream};
 use tokio::time::timeout;
 
-use super::{PATIENCE, TrialError};
+use super::{READ_TIMEOUT, TrialError};
 
 /// A fixed mask is safe: masking protects proxies from browser scripts, and this client runs no scripts.
 const MASK: [u8; 4] = [0x5a, 0xc3, 0x3c, 0xa5];
 /// Number of characters of an unexpected packet to include in the error.
-const SHOWN: usize = 120;
+const EXCERPT_CHARS: usize = 120;
 
 /// A Socket.IO connection over WebSocket.
 #[derive(Debug)]
@@ -29,11 +29,11 @@ pub(super) struct Peer {
 impl Peer {
     /// Connects to the main namespace.
     pub(super) async fn connect(to: SocketAddr) -> Result<Peer, TrialError> {
-        Ok(Peer::enter(to, None, "").await?.0)
+        Ok(Peer::connect_with(to, None, "").await?.0)
     }
 
     /// Connects with an auth payload and an optional receive buffer size. Also returns the CONNECT reply.
-    pub(super) async fn enter(
+    pub(super) async fn connect_with(
         to: SocketAddr,
         receive_buffer: Option<u32>,
         auth: &str,
@@ -52,13 +52,13 @@ impl Peer {
         peer.tcp.write_all(request.as_bytes()).await?;
         peer.upgraded().await?;
         peer.expect("0{", "an open packet").await?;
-        peer.say(&format!("40{auth}")).await?;
-        let welcome = peer.expect("40{", "the CONNECT reply").await?;
-        Ok((peer, welcome))
+        peer.send(&format!("40{auth}")).await?;
+        let reply = peer.expect("40{", "the CONNECT reply").await?;
+        Ok((peer, reply))
     }
 
     /// Sends one packet.
-    pub(super) async fn say(&mut self, packet: &str) -> Result<(), TrialError> {
+    pub(super) async fn send(&mut self, packet: &str) -> Result<(), TrialError> {
         self.queue(packet);
         self.flush().await
     }
@@ -81,15 +81,15 @@ impl Peer {
         if packet.starts_with(start) {
             return Ok(packet);
         }
-        Err(TrialError::Unexpected { wanted, seen: packet.chars().take(SHOWN).collect() })
+        Err(TrialError::Unexpected { wanted, seen: packet.chars().take(EXCERPT_CHARS).collect() })
     }
 
     /// The next packet that is not a ping. Not cancel-safe.
     pub(super) async fn packet(&mut self) -> Result<String, TrialError> {
         loop {
-            while let Some(packet) = self.whole()? {
+            while let Some(packet) = self.take_packet()? {
                 match packet.as_str() {
-                    "2" => self.say("3").await?,
+                    "2" => self.send("3").await?,
                     _ => return Ok(packet),
                 }
             }
@@ -98,9 +98,9 @@ impl Peer {
     }
 
     /// Passes all available packets to `each` without waiting. Queues pongs for the next `flush`.
-    pub(super) fn packets_at_hand(&mut self, mut each: impl FnMut(&str)) -> Result<(), TrialError> {
+    pub(super) fn read_available(&mut self, mut each: impl FnMut(&str)) -> Result<(), TrialError> {
         loop {
-            while let Some(packet) = self.whole()? {
+            while let Some(packet) = self.take_packet()? {
                 match packet.as_str() {
                     "2" => self.queue("3"),
                     packet => each(packet),
@@ -137,7 +137,7 @@ impl Peer {
     }
 
     /// Takes the next packet from the buffer if its frame is complete.
-    fn whole(&mut self) -> Result<Option<String>, TrialError> {
+    fn take_packet(&mut self) -> Result<Option<String>, TrialError> {
         let Some((opcode, payload, length)) = next_frame(&self.rest)? else { return Ok(None) };
         let packet = String::from_utf8_lossy(&self.rest[payload]).into_owned();
         self.rest.advance(length);
@@ -156,7 +156,7 @@ impl Peer {
                 if head.starts_with(b"HTTP/1.1 101 ") {
                     return Ok(());
                 }
-                let seen = String::from_utf8_lossy(&head).chars().take(SHOWN).collect();
+                let seen = String::from_utf8_lossy(&head).chars().take(EXCERPT_CHARS).collect();
                 return Err(TrialError::Unexpected { wanted: "101", seen });
             }
             self.read().await?;
@@ -164,7 +164,8 @@ impl Peer {
     }
 
     async fn read(&mut self) -> Result<(), TrialError> {
-        let read = timeout(PATIENCE, self.tcp.read_buf(&mut self.rest)).await.map_err(|_| TrialError::Silent)??;
+        let read =
+            timeout(READ_TIMEOUT, self.tcp.read_buf(&mut self.rest)).await.map_err(|_| TrialError::Timeout)??;
         if read == 0 {
             return Err(TrialError::Unexpected { wanted: "an open connection", seen: "its end".to_owned() });
         }

@@ -54,7 +54,7 @@ pub(super) async fn publish(to: SocketAddr, pace: Pace, progress: &Progress) -> 
             ));
         }
         peer.flush().await?;
-        peer.packets_at_hand(|packet| {
+        peer.read_available(|packet| {
             let counter = if packet.contains(r#""ok":true"#) { &progress.acked } else { &progress.refused };
             counter.set(counter.get() + 1);
         })?;
@@ -63,7 +63,7 @@ pub(super) async fn publish(to: SocketAddr, pace: Pace, progress: &Progress) -> 
 }
 
 /// Parses the sequence number and intended send time from a message's arguments.
-pub(super) fn stamp(args: &str) -> Option<(u64, u64)> {
+pub(super) fn parse_args(args: &str) -> Option<(u64, u64)> {
     let mut numbers = args.split(',').map(|part| part.trim_matches(|c: char| !c.is_ascii_digit()));
     Some((numbers.next()?.parse().ok()?, numbers.next()?.parse().ok()?))
 }
@@ -73,8 +73,8 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_message_says_its_number_and_when_it_was_due() {
-        assert_eq!(stamp(r#"17,123456,"xxx"]"#), Some((17, 123_456)));
-        assert_eq!(stamp(r#"["m"]"#), None);
+    fn arguments_hold_the_sequence_number_and_due_time() {
+        assert_eq!(parse_args(r#"17,123456,"xxx"]"#), Some((17, 123_456)));
+        assert_eq!(parse_args(r#"["m"]"#), None);
     }
 }

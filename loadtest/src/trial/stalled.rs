@@ -24,9 +24,9 @@ use crate::stats::{Latency, Summary};
 /// Receive buffer size of a member that will stall; small, so that backpressure reaches the server quickly.
 const RECEIVE_BUFFER: u32 = 4_096;
 /// Interval at which members drain their sockets and memory is sampled.
-const LOOK: Duration = Duration::from_millis(200);
-const LOOKS_PER_PONG: u32 = 10;
-const LOOKS_FOR_THE_END: u32 = 10;
+const POLL_INTERVAL: Duration = Duration::from_millis(200);
+const POLLS_PER_PONG: u32 = 10;
+const FINAL_POLLS: u32 = 10;
 /// Size of the buffer for discarded input.
 const SCRATCH: usize = 64 * 1024;
 /// Time between the last join and measuring.
@@ -92,7 +92,7 @@ impl Stalled {
     }
 
     /// Whether memory and latency stayed within their limits and no publish was refused.
-    pub(crate) fn holds(&self) -> bool {
+    pub(crate) fn passes(&self) -> bool {
         self.cost_mib() <= MEMORY_MAX_MIB && self.ratio() <= LATENCY_RATIO_MAX && self.refused == 0
     }
 }
@@ -120,66 +120,67 @@ impl fmt::Display for Stalled {
 }
 
 /// State shared by the trial's tasks.
-struct Stage {
+struct Shared {
     progress: Progress,
     /// Delivery latency at the reading members in the current period.
     latency: RefCell<Latency>,
     stalled: Cell<bool>,
-    over: CancellationToken,
+    done: CancellationToken,
     scratch: RefCell<Vec<u8>>,
 }
 
 /// Runs the trial.
 pub(super) async fn run(args: &StalledArgs) -> Result<Stalled, TrialError> {
-    let stage = Rc::new(Stage {
+    let state = Rc::new(Shared {
         progress: Progress::default(),
         latency: RefCell::new(Latency::new()),
         stalled: Cell::new(false),
-        over: CancellationToken::new(),
+        done: CancellationToken::new(),
         scratch: RefCell::new(vec![0; SCRATCH]),
     });
     let tracker = TaskTracker::new();
     let (to, kernel_before) = (args.target.target, kernel_bytes()?);
     let (mut members, mut tasks) = (Vec::new(), Vec::new());
     for _ in 0..args.members {
-        let (peer, stage) = (join(Peer::enter(to, Some(RECEIVE_BUFFER), &args.auth).await?.0).await?, stage.clone());
-        members.push(tracker.spawn_local(async move { member(peer, &stage).await }));
+        let (peer, state) =
+            (join(Peer::connect_with(to, Some(RECEIVE_BUFFER), &args.auth).await?.0).await?, state.clone());
+        members.push(tracker.spawn_local(async move { member(peer, &state).await }));
     }
     for _ in 0..args.others {
-        let (peer, stage) = (join(Peer::connect(to).await?).await?, stage.clone());
-        tasks.push(tracker.spawn_local(async move { measure(peer, &stage.latency, &stage.over).await }));
+        let (peer, state) = (join(Peer::connect(to).await?).await?, state.clone());
+        tasks.push(tracker.spawn_local(async move { measure(peer, &state.latency, &state.done).await }));
     }
-    let (shared, pace) = (stage.clone(), Pace { rate: args.rate, payload: args.payload });
-    tasks.push(tracker.spawn_local(async move { publisher::publish(to, pace, &shared.progress).await }));
+    let (for_publisher, pace) = (state.clone(), Pace { rate: args.rate, payload: args.payload });
+    tasks.push(tracker.spawn_local(async move { publisher::publish(to, pace, &for_publisher.progress).await }));
 
     let server = Servers::new(vec![args.server_pid], Vec::new());
     let measured = Duration::from_secs(args.seconds);
     tokio::time::sleep(SETTLE).await;
-    stage.latency.replace(Latency::new());
-    let before_mib = watch(&server, measured).await?;
-    let reading = stage.latency.borrow().summary();
-    stage.stalled.set(true);
-    stage.latency.replace(Latency::new());
-    let kernel = most_mib(measured, || Ok(kernel_bytes()?.saturating_sub(kernel_before)));
-    let (peak_mib, kernel_mib) = tokio::try_join!(watch(&server, measured), kernel)?;
-    let stalled = stage.latency.borrow().summary();
+    state.latency.replace(Latency::new());
+    let before_mib = peak_rss_mib(&server, measured).await?;
+    let reading = state.latency.borrow().summary();
+    state.stalled.set(true);
+    state.latency.replace(Latency::new());
+    let kernel = sample_peak_mib(measured, || Ok(kernel_bytes()?.saturating_sub(kernel_before)));
+    let (peak_mib, kernel_mib) = tokio::try_join!(peak_rss_mib(&server, measured), kernel)?;
+    let stalled = state.latency.borrow().summary();
 
-    stage.progress.stop.set(true);
-    stage.over.cancel();
+    state.progress.stop.set(true);
+    state.done.cancel();
     let mut kept = 0;
     for member in members {
-        kept += u32::from(member.await.is_ok_and(|lived| lived.is_ok()));
+        kept += u32::from(member.await.is_ok_and(|result| result.is_ok()));
     }
     for task in tasks {
         task.await.unwrap_or(Ok(()))?;
     }
-    let (members, refused) = (args.members, stage.progress.refused.get());
+    let (members, refused) = (args.members, state.progress.refused.get());
     Ok(Stalled { members, kept, reading, stalled, before_mib, peak_mib, kernel_mib, refused })
 }
 
 /// The server's peak resident memory over the next `time`, in MiB.
-pub(super) async fn watch(server: &Servers, time: Duration) -> Result<f64, TrialError> {
-    most_mib(time, || Ok(server.usage()?.unwrap_or_default().rss_bytes)).await
+pub(super) async fn peak_rss_mib(server: &Servers, time: Duration) -> Result<f64, TrialError> {
+    sample_peak_mib(time, || Ok(server.usage()?.unwrap_or_default().rss_bytes)).await
 }
 
 /// Kernel memory of all TCP sockets. It is not part of any process's resident memory, but counts towards container
@@ -190,19 +191,19 @@ fn kernel_bytes() -> std::io::Result<u64> {
     Ok(pages.ok_or_else(|| std::io::Error::other("/proc/net/sockstat does not list TCP memory"))? * procfs::page_size())
 }
 
-async fn most_mib(time: Duration, bytes: impl Fn() -> Result<u64, TrialError>) -> Result<f64, TrialError> {
+async fn sample_peak_mib(time: Duration, bytes: impl Fn() -> Result<u64, TrialError>) -> Result<f64, TrialError> {
     let end = tokio::time::Instant::now() + time;
     let mut most = 0.0_f64;
     while tokio::time::Instant::now() < end {
         most = most.max(bytes()? as f64 / f64::from(1 << 20));
-        tokio::time::sleep(LOOK).await;
+        tokio::time::sleep(POLL_INTERVAL).await;
     }
     Ok(most)
 }
 
 /// Joins the trial's room and waits for the ack.
 pub(super) async fn join(mut peer: Peer) -> Result<Peer, TrialError> {
-    peer.say(&format!(r#"420["room:join",{{"room":"{ROOM}"}}]"#)).await?;
+    peer.send(&format!(r#"420["room:join",{{"room":"{ROOM}"}}]"#)).await?;
     loop {
         // Messages may arrive before the ack, because publishing may have started.
         let packet = peer.packet().await?;
@@ -214,22 +215,22 @@ pub(super) async fn join(mut peer: Peer) -> Result<Peer, TrialError> {
 
 /// Runs a member that discards its input until the stall begins, then reads nothing, and finally checks whether it is
 /// still connected. It never sees pings, so it sends unsolicited pongs, which are harmless.
-async fn member(mut peer: Peer, stage: &Stage) -> Result<(), TrialError> {
-    let mut looks = 0_u32;
-    while !stage.over.is_cancelled() {
-        if !stage.stalled.get() {
-            peer.discard(&mut stage.scratch.borrow_mut())?;
-            looks += 1;
-            if looks.is_multiple_of(LOOKS_PER_PONG) {
-                peer.say("3").await?;
+async fn member(mut peer: Peer, state: &Shared) -> Result<(), TrialError> {
+    let mut polls = 0_u32;
+    while !state.done.is_cancelled() {
+        if !state.stalled.get() {
+            peer.discard(&mut state.scratch.borrow_mut())?;
+            polls += 1;
+            if polls.is_multiple_of(POLLS_PER_PONG) {
+                peer.send("3").await?;
             }
         }
-        tokio::time::sleep(LOOK).await;
+        tokio::time::sleep(POLL_INTERVAL).await;
     }
     // A close arrives only after all data that the kernel still buffers.
-    for _ in 0..LOOKS_FOR_THE_END {
-        tokio::time::sleep(LOOK).await;
-        peer.discard(&mut stage.scratch.borrow_mut())?;
+    for _ in 0..FINAL_POLLS {
+        tokio::time::sleep(POLL_INTERVAL).await;
+        peer.discard(&mut state.scratch.borrow_mut())?;
     }
     Ok(())
 }
@@ -238,15 +239,15 @@ async fn member(mut peer: Peer, stage: &Stage) -> Result<(), TrialError> {
 pub(super) async fn measure(
     mut peer: Peer,
     latency: &RefCell<Latency>,
-    over: &CancellationToken,
+    done: &CancellationToken,
 ) -> Result<(), TrialError> {
     let start = format!(r#"42["{EVENT}","#);
     loop {
         let packet = tokio::select! {
-            () = over.cancelled() => return Ok(()),
+            () = done.cancelled() => return Ok(()),
             packet = peer.packet() => packet?,
         };
-        if let Some((_, due)) = packet.strip_prefix(&start).and_then(publisher::stamp) {
+        if let Some((_, due)) = packet.strip_prefix(&start).and_then(publisher::parse_args) {
             latency.borrow_mut().record_ns(clock::now_ns().saturating_sub(due));
         }
     }

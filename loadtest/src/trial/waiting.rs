@@ -54,7 +54,7 @@ pub(crate) struct Waiting {
 
 impl Waiting {
     /// Whether every session was recovered and the memory per session stayed within the limit.
-    pub(crate) fn holds(&self) -> bool {
+    pub(crate) fn passes(&self) -> bool {
         self.back == self.sessions && self.kib_each <= EACH_MAX_KIB
     }
 }
@@ -77,31 +77,31 @@ impl fmt::Display for Waiting {
 
 /// The body of the CONNECT reply.
 #[derive(Deserialize)]
-struct Welcome {
+struct ConnectReply {
     pid: Option<String>,
 }
 
 /// Runs the trial.
 pub(super) async fn run(args: &WaitingArgs) -> Result<Waiting, TrialError> {
     let server = Servers::new(vec![args.server_pid], Vec::new());
-    come_and_go(args, 0..args.at_once).await?;
+    join_and_disconnect(args, 0..args.at_once).await?;
     let before_mib = memory(&server).await?;
     let mut pids = Vec::new();
     for first in (0..args.sessions).step_by(args.at_once.max(1)) {
-        pids.extend(come_and_go(args, first..args.sessions.min(first + args.at_once)).await?);
+        pids.extend(join_and_disconnect(args, first..args.sessions.min(first + args.at_once)).await?);
     }
     let after_mib = memory(&server).await?;
-    let mut speaker = Peer::connect(args.target.target).await?;
+    let mut publisher = Peer::connect(args.target.target).await?;
     for room in 0..args.rooms {
         let publish =
             format!(r#"42{room}["room:publish",{{"room":"waiting-{room}","event":"{EVENT}","args":[{room}]}}]"#);
-        speaker.say(&publish).await?;
-        speaker.expect(&format!(r#"43{room}[{{"ok":true"#), "a successful publish ack").await?;
+        publisher.send(&publish).await?;
+        publisher.expect(&format!(r#"43{room}[{{"ok":true"#), "a successful publish ack").await?;
     }
     let (mut back, mut times) = (0, Latency::new());
     for (number, pid) in pids.iter().enumerate() {
         let begun = clock::now_ns();
-        if comes_back(args, number, pid).await? {
+        if recovers(args, number, pid).await? {
             back += 1;
             times.record_ns(clock::now_ns() - begun);
         }
@@ -111,12 +111,12 @@ pub(super) async fn run(args: &WaitingArgs) -> Result<Waiting, TrialError> {
 }
 
 /// Connects a batch of clients, joins each to a room, and drops all connections. Returns their private session ids.
-async fn come_and_go(args: &WaitingArgs, numbers: std::ops::Range<usize>) -> Result<Vec<String>, TrialError> {
+async fn join_and_disconnect(args: &WaitingArgs, numbers: std::ops::Range<usize>) -> Result<Vec<String>, TrialError> {
     let (mut peers, mut pids) = (Vec::new(), Vec::new());
     for number in numbers {
-        let (mut peer, pid) = enter(args, r#"{"recovery":true}"#).await?;
+        let (mut peer, pid) = connect(args, r#"{"recovery":true}"#).await?;
         let room = number % args.rooms.max(1);
-        peer.say(&format!(r#"420["room:join",{{"room":"waiting-{room}"}}]"#)).await?;
+        peer.send(&format!(r#"420["room:join",{{"room":"waiting-{room}"}}]"#)).await?;
         peer.expect(r#"430[{"ok":true"#, "a successful join ack").await?;
         pids.push(pid);
         peers.push(peer);
@@ -125,17 +125,17 @@ async fn come_and_go(args: &WaitingArgs, numbers: std::ops::Range<usize>) -> Res
 }
 
 /// Reconnects a client. Returns whether it recovered its session and received the missed message.
-async fn comes_back(args: &WaitingArgs, number: usize, pid: &str) -> Result<bool, TrialError> {
-    let (mut peer, now) = enter(args, &format!(r#"{{"recovery":true,"pid":"{pid}"}}"#)).await?;
+async fn recovers(args: &WaitingArgs, number: usize, pid: &str) -> Result<bool, TrialError> {
+    let (mut peer, now) = connect(args, &format!(r#"{{"recovery":true,"pid":"{pid}"}}"#)).await?;
     let missed = format!(r#"42["{EVENT}",{},"#, number % args.rooms.max(1));
     Ok(now == pid && peer.packet().await?.starts_with(&missed))
 }
 
-async fn enter(args: &WaitingArgs, auth: &str) -> Result<(Peer, String), TrialError> {
-    let (peer, welcome) = Peer::enter(args.target.target, None, auth).await?;
-    match serde_json::from_str(&welcome[2..]) {
-        Ok(Welcome { pid: Some(pid) }) => Ok((peer, pid)),
-        Ok(Welcome { pid: None }) | Err(_) => Err(TrialError::Unexpected { wanted: "a private id", seen: welcome }),
+async fn connect(args: &WaitingArgs, auth: &str) -> Result<(Peer, String), TrialError> {
+    let (peer, reply) = Peer::connect_with(args.target.target, None, auth).await?;
+    match serde_json::from_str(&reply[2..]) {
+        Ok(ConnectReply { pid: Some(pid) }) => Ok((peer, pid)),
+        Ok(ConnectReply { pid: None }) | Err(_) => Err(TrialError::Unexpected { wanted: "a private id", seen: reply }),
     }
 }
 

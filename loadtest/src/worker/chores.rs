@@ -1,22 +1,22 @@
 //! A worker's timed work: ramps, churn, timeouts, slow reading, the final count of a phase and progress ticks.
 
-use super::growth::{Growth, Step};
+use super::growth::{Ramp, RampAction};
 use super::peer::{Peer, Reason, State};
 use super::publishing::Publishing;
-use super::receiving::{Presence, Receiving, owed};
-use super::turnover::Move;
+use super::receiving::{MemberCounts, Receiving, missing};
+use super::turnover::ChurnAction;
 use super::{Worker, link};
 use crate::clock;
-use crate::wire::{Notice, Tick};
+use crate::wire::{Tick, WorkerEvent};
 
 /// Interval for checking timeouts, serving slow readers and detecting the end of a ramp or phase.
-const CHORE_NS: u64 = 50_000_000;
+const HOUSEKEEPING_NS: u64 = 50_000_000;
 /// Interval of progress reports.
 const TICK_NS: u64 = 1_000_000_000;
 /// A handshake that takes longer than this is retried.
 const HANDSHAKE_NS: u64 = 10_000_000_000;
 /// An unacked join is resent after this long.
-const JOIN_AGAIN_NS: u64 = 2_000_000_000;
+const JOIN_RESEND_NS: u64 = 2_000_000_000;
 /// If no join at all is acked within this time, the server is assumed not to support the join event.
 const FIRST_JOIN_NS: u64 = 5_000_000_000;
 /// Idle time to wait for duplicates once all messages have arrived.
@@ -30,68 +30,68 @@ const PICKS_MAX: usize = 16;
 
 impl Worker {
     pub(super) fn next_due(&self) -> u64 {
-        let growth = self.growth.as_ref().map_or(u64::MAX, Growth::next_due);
+        let ramp = self.ramp.as_ref().map_or(u64::MAX, Ramp::next_due);
         let publishing = self.publishing.as_ref().map_or(u64::MAX, Publishing::next_due);
-        let moves = self.turnover.next_due();
-        growth.min(publishing).min(moves).min(self.next_tick_ns).min(self.next_chore_ns)
+        let moves = self.churn.next_due();
+        ramp.min(publishing).min(moves).min(self.next_tick_ns).min(self.next_housekeeping_ns)
     }
 
     /// Runs all work that is due at `now_ns`.
     pub(super) fn run_due(&mut self, now_ns: u64) -> anyhow::Result<()> {
         self.publish_due();
-        while let Some(step) = self.growth.as_mut().and_then(|growth| growth.poll_step(now_ns)) {
+        while let Some(step) = self.ramp.as_mut().and_then(|ramp| ramp.poll_action(now_ns)) {
             match step {
-                Step::Connect(index) => {
+                RampAction::Connect(index) => {
                     self.peers[index].wanted = true;
                     self.connect(index, Reason::Planned);
                 }
-                Step::Leave(index) => {
+                RampAction::Leave(index) => {
                     self.peers[index].wanted = false;
                     self.peers[index].close();
                 }
             }
             self.publish_due();
         }
-        while let Some(step) = self.turnover.poll_move(self.present, now_ns) {
-            self.turn_over(step, now_ns);
+        while let Some(step) = self.churn.poll_action(self.present, now_ns) {
+            self.apply_churn(step, now_ns);
             self.publish_due();
         }
-        if now_ns >= self.next_chore_ns {
-            self.next_chore_ns = now_ns + CHORE_NS;
-            self.do_chores(now_ns)?;
+        if now_ns >= self.next_housekeeping_ns {
+            self.next_housekeeping_ns = now_ns + HOUSEKEEPING_NS;
+            self.housekeeping(now_ns)?;
         }
         if now_ns >= self.next_tick_ns {
             self.next_tick_ns = now_ns + TICK_NS;
-            link::send(&Notice::Tick(Box::new(self.tick(now_ns))))?;
+            link::send(&WorkerEvent::Tick(Box::new(self.tick(now_ns))))?;
         }
         Ok(())
     }
 
-    fn turn_over(&mut self, step: Move, now_ns: u64) {
+    fn apply_churn(&mut self, step: ChurnAction, now_ns: u64) {
         match step {
-            Move::Replace => {
+            ChurnAction::Replace => {
                 let members = self.peers.len() - self.own_publishers;
-                let picks = (0..PICKS_MAX).map(|_| self.own_publishers + self.turnover.pick(members));
+                let picks = (0..PICKS_MAX).map(|_| self.own_publishers + self.churn.pick(members));
                 // Collect first, to end the mutable borrow of the random number generator.
                 let picks: Vec<usize> = picks.collect();
-                let there = |index: &usize| self.peers.get(*index).is_some_and(|peer| peer.state == State::Ready);
-                if let Some(index) = picks.into_iter().find(there) {
-                    self.turnover.handle_replaced();
+                let is_ready = |index: &usize| self.peers.get(*index).is_some_and(|peer| peer.state == State::Ready);
+                if let Some(index) = picks.into_iter().find(is_ready) {
+                    self.churn.handle_replaced();
                     self.peers[index].close();
-                    self.connect(index, Reason::Replaces);
+                    self.connect(index, Reason::Replacement);
                 }
             }
-            Move::Strike => {
+            ChurnAction::Storm => {
                 for index in self.own_publishers..self.peers.len() {
-                    if self.peers[index].state == State::Ready && self.turnover.is_struck() {
-                        self.peers[index].lose(now_ns);
-                        self.turnover.handle_lost(index, 0, now_ns);
+                    if self.peers[index].state == State::Ready && self.churn.storm_hits() {
+                        self.peers[index].handle_lost(now_ns);
+                        self.churn.handle_lost(index, 0, now_ns);
                     }
                 }
             }
-            Move::Return(index) => {
+            ChurnAction::Reconnect(index) => {
                 let reason = self.peers[index].reason;
-                if self.peers[index].wanted && self.peers[index].state == State::Away {
+                if self.peers[index].wanted && self.peers[index].state == State::Disconnected {
                     self.connect(index, reason);
                 }
             }
@@ -102,18 +102,18 @@ impl Worker {
         let peer = &mut self.peers[index];
         peer.reason = reason;
         if let Err(error) = peer.connect(&self.epoll) {
-            self.handle_gone(index, &error.to_string(), clock::now_ns());
+            self.handle_closed(index, &error.to_string(), clock::now_ns());
         }
     }
 
-    fn do_chores(&mut self, now_ns: u64) -> anyhow::Result<()> {
+    fn housekeeping(&mut self, now_ns: u64) -> anyhow::Result<()> {
         // Scanning ten thousand peers takes half a millisecond, so skip it when no handshake can be pending.
-        if self.growth.is_some() || now_ns.saturating_sub(self.turnover.last_ns()) < 2 * HANDSHAKE_NS {
-            self.hurry(now_ns);
+        if self.ramp.is_some() || now_ns.saturating_sub(self.churn.last_ns()) < 2 * HANDSHAKE_NS {
+            self.check_handshakes(now_ns);
         }
-        self.read_slowly(CHORE_NS);
-        if let Some(growth) = self.growth.take_if(|growth| growth.is_done()) {
-            link::send(&Notice::Grown(Box::new(growth.finish(self.joined()))))?;
+        self.read_slowly(HOUSEKEEPING_NS);
+        if let Some(ramp) = self.ramp.take_if(|ramp| ramp.is_done()) {
+            link::send(&WorkerEvent::Grown(Box::new(ramp.finish(self.joined()))))?;
         }
         if let Some(publishing) = &mut self.publishing {
             publishing.handle_timeout(now_ns);
@@ -121,34 +121,34 @@ impl Worker {
         if let Some(publishing) = self.publishing.take_if(|publishing| publishing.is_finished(now_ns)) {
             let cpu_ns = clock::cpu_ns().saturating_sub(self.cpu_at_start_ns);
             let published = publishing.finish(cpu_ns, self.receiving.delivered(), now_ns);
-            link::send(&Notice::Published(Box::new(published)))?;
+            link::send(&WorkerEvent::Published(Box::new(published)))?;
         }
         self.settle_when_quiet(now_ns)
     }
 
     /// Retries handshakes and resends joins that have timed out.
-    fn hurry(&mut self, now_ns: u64) {
+    fn check_handshakes(&mut self, now_ns: u64) {
         for index in 0..self.peers.len() {
             let peer = &mut self.peers[index];
             let waited = now_ns.saturating_sub(peer.since_ns);
             if peer.state == State::Joining
                 && waited > FIRST_JOIN_NS
-                && let Some(growth) = self.growth.as_mut().filter(|growth| growth.awaits_first_join())
+                && let Some(ramp) = self.ramp.as_mut().filter(|ramp| ramp.awaits_first_join())
             {
-                return growth.abandon(&self.spec.dialect.unanswered_join());
+                return ramp.abandon(&self.spec.dialect.unacked_join_error());
             }
             match peer.state {
                 State::Connecting | State::Joining if waited > HANDSHAKE_NS => {
-                    self.handle_gone(index, "handshake took too long", now_ns);
+                    self.handle_closed(index, "handshake took too long", now_ns);
                 }
-                State::Joining if waited > JOIN_AGAIN_NS * u64::from(peer.joins_resent + 1) => {
-                    match peer.join_again(&self.epoll) {
-                        Ok(true) => self.growth.iter_mut().for_each(Growth::handle_join_resent),
+                State::Joining if waited > JOIN_RESEND_NS * u64::from(peer.joins_resent + 1) => {
+                    match peer.resend_join(&self.epoll) {
+                        Ok(true) => self.ramp.iter_mut().for_each(Ramp::handle_join_resent),
                         Ok(false) => {}
-                        Err(error) => self.handle_gone(index, &error.to_string(), now_ns),
+                        Err(error) => self.handle_closed(index, &error.to_string(), now_ns),
                     }
                 }
-                State::Away | State::Connecting | State::Joining | State::Ready => {}
+                State::Disconnected | State::Connecting | State::Joining | State::Ready => {}
             }
         }
     }
@@ -160,24 +160,25 @@ impl Worker {
             return Ok(());
         }
         // A disconnected member may still recover its session, so it counts as away instead of as having lost messages.
-        let there = |peer: &&Peer| peer.stayed && peer.state == State::Ready;
-        let stayed = || self.peers.iter().filter(there).map(|peer| (peer.seat, &peer.tracker));
-        let complete = stayed().all(|(seat, tracker)| owed(&self.spec, seat, tracker, &settling.accounts) == 0);
+        let is_ready = |peer: &&Peer| peer.stayed && peer.state == State::Ready;
+        let stayed = || self.peers.iter().filter(is_ready).map(|peer| (peer.placement, &peer.tracker));
+        let complete =
+            stayed().all(|(placement, tracker)| missing(&self.spec, placement, tracker, &settling.accounts) == 0);
         if !complete && quiet < QUIET_INCOMPLETE_NS {
             return Ok(());
         }
         let away = self.peers.iter().skip(self.own_publishers).filter(|peer| peer.wanted && peer.state != State::Ready);
-        let presence = Presence {
+        let counts = MemberCounts {
             present: self.present,
             away: u32::try_from(away.count()).unwrap_or(u32::MAX),
             slow: u32::try_from(self.slow.iter().filter(|index| self.peers[**index].wanted).count())
                 .unwrap_or(u32::MAX),
-            moves: self.turnover.take_moves(),
+            moves: self.churn.take_stats(),
         };
         let receiving = std::mem::replace(&mut self.receiving, Receiving::new(None, false));
-        let settled = receiving.settle(&self.spec, stayed(), &settling.accounts, presence);
+        let settled = receiving.settle(&self.spec, stayed(), &settling.accounts, counts);
         self.settling = None;
-        link::send(&Notice::Settled(Box::new(settled)))?;
+        link::send(&WorkerEvent::Settled(Box::new(settled)))?;
         Ok(())
     }
 

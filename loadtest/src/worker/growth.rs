@@ -8,7 +8,7 @@ use std::cmp::Reverse;
 use std::collections::{BTreeMap, BinaryHeap};
 
 use crate::stats::Latency;
-use crate::wire::Grown;
+use crate::wire::RampResult;
 
 /// Maximum number of concurrent handshakes.
 const HANDSHAKES_MAX: usize = 256;
@@ -21,7 +21,7 @@ const REASONS_MAX: usize = 16;
 
 /// An action that the ramp requires of the worker.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Step {
+pub(super) enum RampAction {
     /// Start connecting this peer.
     Connect(usize),
     /// Close this peer.
@@ -30,15 +30,15 @@ pub(super) enum Step {
 
 /// The progress of one ramp in one worker.
 #[derive(Debug)]
-pub(super) struct Growth {
+pub(super) struct Ramp {
     from: usize,
     to: usize,
     start_ns: u64,
     over_ns: u64,
     /// The number of peers that have started to connect or have left.
     done: usize,
-    under_way: usize,
-    again: BinaryHeap<Reverse<(u64, usize)>>,
+    handshakes: usize,
+    retry_queue: BinaryHeap<Reverse<(u64, usize)>>,
     failed: u32,
     retries: u64,
     joins_resent: u64,
@@ -48,17 +48,17 @@ pub(super) struct Growth {
     history: Option<(u32, u32)>,
 }
 
-impl Growth {
+impl Ramp {
     /// A ramp from `from` to `to` peers that begins at `now_ns`.
-    pub(super) fn new(from: usize, to: usize, over_ns: u64, now_ns: u64) -> Growth {
-        Growth {
+    pub(super) fn new(from: usize, to: usize, over_ns: u64, now_ns: u64) -> Ramp {
+        Ramp {
             from,
             to,
             start_ns: now_ns,
             over_ns,
             done: 0,
-            under_way: 0,
-            again: BinaryHeap::new(),
+            handshakes: 0,
+            retry_queue: BinaryHeap::new(),
             failed: 0,
             retries: 0,
             joins_resent: 0,
@@ -69,13 +69,13 @@ impl Growth {
         }
     }
 
-    /// When [`Growth::poll_step`] next returns an action; `u64::MAX` if none is scheduled or a handshake must end
+    /// When [`Ramp::poll_action`] next returns an action; `u64::MAX` if none is scheduled or a handshake must end
     /// first.
     pub(super) fn next_due(&self) -> u64 {
-        if self.under_way >= HANDSHAKES_MAX {
+        if self.handshakes >= HANDSHAKES_MAX {
             return u64::MAX;
         }
-        let again = self.again.peek().map_or(u64::MAX, |Reverse((due, _))| *due);
+        let again = self.retry_queue.peek().map_or(u64::MAX, |Reverse((due, _))| *due);
         let total = self.total() as u64;
         let scheduled = match (self.done as u64) < total {
             true => self.start_ns.saturating_add((self.over_ns / total).saturating_mul(self.done as u64)),
@@ -85,21 +85,21 @@ impl Growth {
     }
 
     /// The next action, if one is due at `now_ns`.
-    pub(super) fn poll_step(&mut self, now_ns: u64) -> Option<Step> {
+    pub(super) fn poll_action(&mut self, now_ns: u64) -> Option<RampAction> {
         if self.next_due() > now_ns {
             return None;
         }
-        if self.again.peek().is_some_and(|Reverse((due, _))| *due <= now_ns) {
-            let Reverse((_, peer)) = self.again.pop()?;
-            self.under_way += 1;
-            return Some(Step::Connect(peer));
+        if self.retry_queue.peek().is_some_and(|Reverse((due, _))| *due <= now_ns) {
+            let Reverse((_, peer)) = self.retry_queue.pop()?;
+            self.handshakes += 1;
+            return Some(RampAction::Connect(peer));
         }
         self.done += 1;
         if self.to < self.from {
-            return Some(Step::Leave(self.from - self.done));
+            return Some(RampAction::Leave(self.from - self.done));
         }
-        self.under_way += 1;
-        Some(Step::Connect(self.from + self.done - 1))
+        self.handshakes += 1;
+        Some(RampAction::Connect(self.from + self.done - 1))
     }
 
     /// Records that a peer connected to its namespace after `elapsed_ns`.
@@ -121,17 +121,17 @@ impl Growth {
 
     /// Records that a peer completed its handshake.
     pub(super) fn handle_ready(&mut self) {
-        self.under_way = self.under_way.saturating_sub(1);
+        self.handshakes = self.handshakes.saturating_sub(1);
     }
 
     /// Records that attempt number `attempts` (from 1) failed, and schedules a retry if any remain.
     pub(super) fn handle_failed(&mut self, peer: usize, attempts: u32, reason: &str, now_ns: u64) {
-        self.under_way = self.under_way.saturating_sub(1);
+        self.handshakes = self.handshakes.saturating_sub(1);
         let known = self.reasons.len() < REASONS_MAX || self.reasons.contains_key(reason);
         *self.reasons.entry(if known { reason } else { "other" }.to_owned()).or_default() += 1;
         if attempts < ATTEMPTS_MAX {
             self.retries += 1;
-            self.again.push(Reverse((now_ns + RETRY_NS * u64::from(attempts), peer)));
+            self.retry_queue.push(Reverse((now_ns + RETRY_NS * u64::from(attempts), peer)));
         } else {
             self.failed += 1;
         }
@@ -144,21 +144,21 @@ impl Growth {
 
     /// Ends the ramp early: every peer that is not ready yet fails for this reason.
     pub(super) fn abandon(&mut self, reason: &str) {
-        let unfinished = self.total() - self.done + self.under_way + self.again.len();
+        let unfinished = self.total() - self.done + self.handshakes + self.retry_queue.len();
         self.failed += u32::try_from(unfinished).unwrap_or(u32::MAX);
         self.reasons.insert(reason.to_owned(), unfinished as u64);
-        (self.done, self.under_way) = (self.total(), 0);
-        self.again.clear();
+        (self.done, self.handshakes) = (self.total(), 0);
+        self.retry_queue.clear();
     }
 
     /// Whether every peer has become ready, left or given up.
     pub(super) fn is_done(&self) -> bool {
-        self.done == self.total() && self.under_way == 0 && self.again.is_empty()
+        self.done == self.total() && self.handshakes == 0 && self.retry_queue.is_empty()
     }
 
     /// Returns the results. `joined` is the worker's current number of joined members.
-    pub(super) fn finish(self, joined: u32) -> Grown {
-        Grown {
+    pub(super) fn finish(self, joined: u32) -> RampResult {
+        RampResult {
             joined,
             failed: self.failed,
             retries: self.retries,
@@ -179,51 +179,51 @@ impl Growth {
 mod tests {
     use super::*;
 
-    fn steps(growth: &mut Growth, now_ns: u64) -> Vec<Step> {
-        std::iter::from_fn(|| growth.poll_step(now_ns)).collect()
+    fn steps(ramp: &mut Ramp, now_ns: u64) -> Vec<RampAction> {
+        std::iter::from_fn(|| ramp.poll_action(now_ns)).collect()
     }
 
     #[test]
     fn peers_connect_at_an_even_pace() {
-        let mut growth = Growth::new(10, 14, 400, 1000);
-        assert_eq!(steps(&mut growth, 1000), [Step::Connect(10)]);
-        assert_eq!(growth.next_due(), 1100);
-        assert_eq!(steps(&mut growth, 1200), [Step::Connect(11), Step::Connect(12)]);
-        assert_eq!(steps(&mut growth, 9999), [Step::Connect(13)]);
-        assert!(!growth.is_done());
-        (0..4).for_each(|_| growth.handle_ready());
-        assert!(growth.is_done());
-        assert_eq!(growth.next_due(), u64::MAX);
+        let mut ramp = Ramp::new(10, 14, 400, 1000);
+        assert_eq!(steps(&mut ramp, 1000), [RampAction::Connect(10)]);
+        assert_eq!(ramp.next_due(), 1100);
+        assert_eq!(steps(&mut ramp, 1200), [RampAction::Connect(11), RampAction::Connect(12)]);
+        assert_eq!(steps(&mut ramp, 9999), [RampAction::Connect(13)]);
+        assert!(!ramp.is_done());
+        (0..4).for_each(|_| ramp.handle_ready());
+        assert!(ramp.is_done());
+        assert_eq!(ramp.next_due(), u64::MAX);
     }
 
     #[test]
     fn peers_leave_from_the_last_one_down() {
-        let mut growth = Growth::new(3, 1, 0, 0);
-        assert_eq!(steps(&mut growth, 0), [Step::Leave(2), Step::Leave(1)]);
-        assert!(growth.is_done());
+        let mut ramp = Ramp::new(3, 1, 0, 0);
+        assert_eq!(steps(&mut ramp, 0), [RampAction::Leave(2), RampAction::Leave(1)]);
+        assert!(ramp.is_done());
     }
 
     #[test]
-    fn the_pace_waits_while_too_many_handshakes_are_under_way() {
-        let mut growth = Growth::new(0, 1000, 0, 0);
-        assert_eq!(steps(&mut growth, 0).len(), HANDSHAKES_MAX);
-        assert_eq!(growth.next_due(), u64::MAX);
-        growth.handle_ready();
-        assert_eq!(steps(&mut growth, 0).len(), 1);
+    fn the_ramp_pauses_at_the_handshake_limit() {
+        let mut ramp = Ramp::new(0, 1000, 0, 0);
+        assert_eq!(steps(&mut ramp, 0).len(), HANDSHAKES_MAX);
+        assert_eq!(ramp.next_due(), u64::MAX);
+        ramp.handle_ready();
+        assert_eq!(steps(&mut ramp, 0).len(), 1);
     }
 
     #[test]
     fn a_peer_that_fails_tries_again_later_and_at_last_gives_up() {
-        let mut growth = Growth::new(0, 1, 0, 0);
+        let mut ramp = Ramp::new(0, 1, 0, 0);
         let mut now_ns = 0;
         for attempt in 1..=ATTEMPTS_MAX {
-            assert_eq!(steps(&mut growth, now_ns), [Step::Connect(0)], "attempt {attempt}");
-            growth.handle_failed(0, attempt, "refused", now_ns);
-            assert_eq!(steps(&mut growth, now_ns), [], "not at once");
+            assert_eq!(steps(&mut ramp, now_ns), [RampAction::Connect(0)], "attempt {attempt}");
+            ramp.handle_failed(0, attempt, "refused", now_ns);
+            assert_eq!(steps(&mut ramp, now_ns), [], "not at once");
             now_ns += RETRY_NS * u64::from(ATTEMPTS_MAX);
         }
-        assert!(growth.is_done());
-        let grown = growth.finish(0);
+        assert!(ramp.is_done());
+        let grown = ramp.finish(0);
         assert_eq!((grown.failed, grown.retries), (1, u64::from(ATTEMPTS_MAX) - 1));
         assert_eq!(grown.reasons["refused"], u64::from(ATTEMPTS_MAX));
     }

@@ -5,29 +5,29 @@ use std::io;
 use rustix::event::{PollFd, PollFlags, poll};
 use rustix::io::Errno;
 
-use crate::wire::{Notice, Order};
+use crate::wire::{WorkerCommand, WorkerEvent};
 
 /// Maximum length of a command line. A `Settle` for ten thousand publishers with refusals is far smaller.
-const ORDER_BYTES_MAX: usize = 256 << 20;
+const COMMAND_BYTES_MAX: usize = 256 << 20;
 
 /// Reads commands from stdin.
 #[derive(Debug, Default)]
-pub(super) struct Orders {
+pub(super) struct CommandReader {
     rest: Vec<u8>,
     ended: bool,
 }
 
-impl Orders {
-    /// Blocks until one command has arrived. Further input stays buffered for [`Orders::read`].
+impl CommandReader {
+    /// Blocks until one command has arrived. Further input stays buffered for [`CommandReader::read`].
     ///
     /// # Errors
     /// Stdin closed or the line is not a command.
-    pub(super) fn wait_first(&mut self) -> io::Result<Order> {
+    pub(super) fn wait_first(&mut self) -> io::Result<WorkerCommand> {
         loop {
             if let Some(end) = memchr::memchr(b'\n', &self.rest) {
-                let order = serde_json::from_slice(&self.rest[..end]);
+                let command = serde_json::from_slice(&self.rest[..end]);
                 self.rest.drain(..=end);
-                return Ok(order?);
+                return Ok(command?);
             }
             if self.fill()? == 0 {
                 return Err(io::ErrorKind::UnexpectedEof.into());
@@ -39,7 +39,7 @@ impl Orders {
     ///
     /// # Errors
     /// Reading failed or a line is not a command; the worker should exit.
-    pub(super) fn read(&mut self) -> io::Result<Vec<Order>> {
+    pub(super) fn read(&mut self) -> io::Result<Vec<WorkerCommand>> {
         loop {
             match self.fill() {
                 Ok(0) => {
@@ -53,9 +53,9 @@ impl Orders {
         }
         let Some(end) = memchr::memrchr(b'\n', &self.rest) else { return Ok(Vec::new()) };
         let lines = self.rest[..end].split(|byte| *byte == b'\n');
-        let orders = lines.map(|line| serde_json::from_slice(line).map_err(io::Error::from)).collect();
+        let commands = lines.map(|line| serde_json::from_slice(line).map_err(io::Error::from)).collect();
         self.rest.drain(..=end);
-        orders
+        commands
     }
 
     /// Whether the coordinator has closed stdin.
@@ -68,7 +68,7 @@ impl Orders {
         let mut chunk = [0; 16 * 1024];
         let length = rustix::io::retry_on_intr(|| rustix::io::read(io::stdin(), &mut chunk))?;
         self.rest.extend_from_slice(&chunk[..length]);
-        if self.rest.len() > ORDER_BYTES_MAX {
+        if self.rest.len() > COMMAND_BYTES_MAX {
             return Err(io::Error::other("command from the coordinator is too long"));
         }
         Ok(length)
@@ -79,8 +79,8 @@ impl Orders {
 ///
 /// # Errors
 /// The coordinator has disconnected; the worker should exit.
-pub(super) fn send(notice: &Notice) -> io::Result<()> {
-    let mut line = serde_json::to_vec(notice)?;
+pub(super) fn send(event: &WorkerEvent) -> io::Result<()> {
+    let mut line = serde_json::to_vec(event)?;
     line.push(b'\n');
     let (out, mut rest) = (io::stdout(), line.as_slice());
     while !rest.is_empty() {

@@ -2,7 +2,7 @@
 //!
 //! - One non-blocking loop serves members, publishers and the coordinator's commands.
 //! - The publish schedule is checked between socket reads, so that a large incoming fan-out does not delay publishing.
-//! - The state machines (`Growth`, `Churn`, `Publishing`, `Receiving`, `Client`) have no clock and do no I/O. `clients`
+//! - The state machines (`Ramp`, `Churn`, `Publishing`, `Receiving`, `Client`) have no clock and do no I/O. `clients`
 //!   creates the peers, `traffic` moves bytes, and `timers` runs timed work.
 
 mod cast;
@@ -24,16 +24,16 @@ use std::rc::Rc;
 use anyhow::Context as _;
 use rustix::event::epoll;
 
-use self::growth::Growth;
-use self::link::Orders;
+use self::growth::Ramp;
+use self::link::CommandReader;
 use self::peer::{Peer, State};
 use self::publishing::Publishing;
 use self::receiving::Receiving;
-use self::turnover::Turnover;
-use crate::client::{Answer, PublishTemplate, Script};
+use self::turnover::Churn;
+use crate::client::{Ack, PublishTemplate, Script};
 use crate::clock;
 use crate::rooms::Rooms;
-use crate::wire::{Account, Notice, Order, Pace, Phase, Spec};
+use crate::wire::{Pace, Phase, PublisherTotals, Spec, WorkerCommand, WorkerEvent};
 
 /// Socket events taken from the kernel at a time.
 const EVENTS_MAX: usize = 1024;
@@ -49,12 +49,16 @@ const STDIN: u64 = u64::MAX;
 /// # Errors
 /// The coordinator disconnected or sent an invalid command, or a system call failed.
 pub(crate) fn run() -> anyhow::Result<()> {
-    let mut orders = Orders::default();
+    let mut commands = CommandReader::default();
     let spec = loop {
-        match orders.wait_first().context("no setup on stdin; without --listen, `worker` is started by `run`")? {
-            Order::Clock => link::send(&Notice::Clock { at_ns: clock::now_ns() })?,
-            Order::Setup(spec) => break spec,
-            Order::Grow { .. } | Order::Begin(_) | Order::Go { .. } | Order::Halt | Order::Settle(_) => {
+        match commands.wait_first().context("no setup on stdin; without --listen, `worker` is started by `run`")? {
+            WorkerCommand::Clock => link::send(&WorkerEvent::Clock { at_ns: clock::now_ns() })?,
+            WorkerCommand::Setup(spec) => break spec,
+            WorkerCommand::Grow { .. }
+            | WorkerCommand::Begin(_)
+            | WorkerCommand::Go { .. }
+            | WorkerCommand::Halt
+            | WorkerCommand::Settle(_) => {
                 anyhow::bail!("the first command must be the setup")
             }
         }
@@ -62,11 +66,11 @@ pub(crate) fn run() -> anyhow::Result<()> {
     clock::adjust(spec.clock_offset_ns);
     rustix::io::ioctl_fionbio(io::stdin(), true).context("stdin")?;
     let mut worker = Worker::new(*spec).context("epoll")?;
-    worker.obey(&mut orders)?;
-    let outcome = worker.serve(&mut orders);
+    worker.handle_commands(&mut commands)?;
+    let outcome = worker.serve(&mut commands);
     if let Err(error) = &outcome {
         // If this fails too, the coordinator has already disconnected.
-        let _ = link::send(&Notice::Fatal(format!("{error:#}")));
+        let _ = link::send(&WorkerEvent::Fatal(format!("{error:#}")));
     }
     outcome
 }
@@ -87,8 +91,8 @@ struct Worker {
     templates: Vec<PublishTemplate>,
     /// Shared member scripts, keyed by server and room.
     member_scripts: BTreeMap<(usize, u32), Rc<Script>>,
-    growth: Option<Growth>,
-    turnover: Turnover,
+    ramp: Option<Ramp>,
+    churn: Churn,
     publishing: Option<Publishing>,
     receiving: Receiving,
     settling: Option<Settling>,
@@ -97,12 +101,12 @@ struct Worker {
     cpu_at_start_ns: u64,
     disconnects: u64,
     next_tick_ns: u64,
-    next_chore_ns: u64,
+    next_housekeeping_ns: u64,
 }
 
 /// The end of a phase, while the worker waits for the remaining deliveries.
 struct Settling {
-    accounts: Vec<Account>,
+    accounts: Vec<PublisherTotals>,
     since_ns: u64,
 }
 
@@ -113,7 +117,7 @@ enum Outcome {
     /// Joined: the time, and the number of history items.
     Joined(u64, u32),
     /// A publish ack: the time, the ack id and the content.
-    Answer(u64, u64, Answer),
+    Ack(u64, u64, Ack),
 }
 
 impl Worker {
@@ -131,8 +135,8 @@ impl Worker {
             slow: Vec::new(),
             templates: Vec::new(),
             member_scripts: BTreeMap::new(),
-            growth: None,
-            turnover: Turnover::new(&spec),
+            ramp: None,
+            churn: Churn::new(&spec),
             publishing: None,
             receiving: Receiving::new(None, false),
             settling: None,
@@ -140,16 +144,16 @@ impl Worker {
             cpu_at_start_ns: 0,
             disconnects: 0,
             next_tick_ns: clock::now_ns(),
-            next_chore_ns: 0,
+            next_housekeeping_ns: 0,
             spec,
         };
         worker.add_publishers();
         Ok(worker)
     }
 
-    fn serve(&mut self, orders: &mut Orders) -> anyhow::Result<()> {
+    fn serve(&mut self, commands: &mut CommandReader) -> anyhow::Result<()> {
         let mut events = [const { MaybeUninit::<epoll::Event>::uninit() }; EVENTS_MAX];
-        while !orders.ended() {
+        while !commands.ended() {
             self.run_due(clock::now_ns())?;
             let timeout = clock::until(self.next_due(), clock::now_ns());
             let (ready, _) = match epoll::wait(&self.epoll, &mut events, timeout.as_ref()) {
@@ -160,7 +164,7 @@ impl Worker {
             for (number, event) in ready.iter().enumerate() {
                 let epoll::Event { data, flags } = *event;
                 if data.u64() == STDIN {
-                    self.obey(orders)?;
+                    self.handle_commands(commands)?;
                     continue;
                 }
                 if let Some((index, channel)) = peer::of_token(data.u64()) {
@@ -174,20 +178,20 @@ impl Worker {
         Ok(())
     }
 
-    fn obey(&mut self, orders: &mut Orders) -> anyhow::Result<()> {
-        for order in orders.read().context("cannot read commands")? {
+    fn handle_commands(&mut self, commands: &mut CommandReader) -> anyhow::Result<()> {
+        for command in commands.read().context("cannot read commands")? {
             let now_ns = clock::now_ns();
-            match order {
-                Order::Setup(_) | Order::Clock => anyhow::bail!("received a second setup command"),
-                Order::Grow { members, over_ns } => self.grow(members, over_ns, now_ns),
-                Order::Begin(phase) => {
+            match command {
+                WorkerCommand::Setup(_) | WorkerCommand::Clock => anyhow::bail!("received a second setup command"),
+                WorkerCommand::Grow { members, over_ns } => self.start_ramp(members, over_ns, now_ns),
+                WorkerCommand::Begin(phase) => {
                     self.begin(phase);
-                    link::send(&Notice::Armed)?;
+                    link::send(&WorkerEvent::Armed)?;
                 }
-                Order::Go { start_ns } => self.go(start_ns),
-                Order::Halt => self.halt(now_ns)?,
-                Order::Settle(accounts) => {
-                    self.turnover.halt();
+                WorkerCommand::Go { start_ns } => self.go(start_ns),
+                WorkerCommand::Halt => self.halt(now_ns)?,
+                WorkerCommand::Settle(accounts) => {
+                    self.churn.halt();
                     self.settling = Some(Settling { accounts, since_ns: now_ns });
                 }
             }
@@ -195,14 +199,14 @@ impl Worker {
         Ok(())
     }
 
-    fn grow(&mut self, members: u32, over_ns: u64, now_ns: u64) {
+    fn start_ramp(&mut self, members: u32, over_ns: u64, now_ns: u64) {
         // The first ramp also connects the publishers.
         let from = self.peers.iter().rposition(|peer| peer.wanted).map_or(0, |last| last + 1);
         let to = self.own_publishers + self.spec.share(members) as usize;
         while self.peers.len() < to {
             self.add_member();
         }
-        self.growth = Some(Growth::new(from, to, over_ns, now_ns));
+        self.ramp = Some(Ramp::new(from, to, over_ns, now_ns));
     }
 
     fn begin(&mut self, phase: Phase) {
@@ -210,31 +214,31 @@ impl Worker {
         let mut audience = vec![0; self.spec.rooms.max(1) as usize];
         self.present = self.joined();
         for peer in self.peers.iter_mut().skip(self.own_publishers) {
-            peer.stayed = peer.state == State::Ready && !peer.seat.slow;
+            peer.stayed = peer.state == State::Ready && !peer.placement.slow;
             peer.tracker.reset(publishers);
-            audience[peer.seat.room as usize] += u32::from(peer.stayed);
+            audience[peer.placement.room as usize] += u32::from(peer.stayed);
         }
-        let answered = self.templates.iter().any(|template| template.answered);
+        let acked = self.templates.iter().any(|template| template.acked);
         let open = matches!(phase.pace, Pace::Open { .. });
-        self.publishing = Some(Publishing::new(&self.spec, phase, answered, |room| audience[room as usize]));
+        self.publishing = Some(Publishing::new(&self.spec, phase, acked, |room| audience[room as usize]));
         self.receiving = Receiving::new(Some(phase.run), open);
         self.settling = None;
-        drop(self.turnover.take_moves());
+        drop(self.churn.take_stats());
     }
 
     fn go(&mut self, start_ns: u64) {
         self.cpu_at_start_ns = clock::cpu_ns();
         if let Some(publishing) = &mut self.publishing {
             publishing.start(start_ns);
-            self.turnover.start(self.present, start_ns, publishing.end_ns());
+            self.churn.start(self.present, start_ns, publishing.end_ns());
         }
     }
 
     fn halt(&mut self, now_ns: u64) -> io::Result<()> {
-        self.turnover.halt();
+        self.churn.halt();
         self.publishing.iter_mut().for_each(|publishing| publishing.halt(now_ns));
-        match self.growth.take() {
-            Some(growth) => link::send(&Notice::Grown(Box::new(growth.finish(self.joined())))),
+        match self.ramp.take() {
+            Some(ramp) => link::send(&WorkerEvent::Grown(Box::new(ramp.finish(self.joined())))),
             None => Ok(()),
         }
     }
@@ -249,7 +253,7 @@ impl Worker {
 mod tests {
     use super::*;
     use crate::client::Dialect;
-    use crate::habits::{Mix, Reconnect};
+    use crate::habits::{Reconnect, TransportMix};
 
     /// A spec with one worker, one target, one room and one publisher.
     pub(super) fn spec() -> Spec {
@@ -260,7 +264,7 @@ mod tests {
             targets: vec!["127.0.0.1:1".parse().unwrap()],
             sources: Vec::new(),
             dialect: Dialect::Room,
-            transport: Mix::default(),
+            transport: TransportMix::default(),
             namespace: "/".to_owned(),
             auth: String::new(),
             room: "r".to_owned(),

@@ -11,8 +11,8 @@ use std::rc::Rc;
 use rustix::event::epoll;
 use socket2::{Domain, Protocol, Socket, Type};
 
-use super::receiving::Seat;
-use crate::client::{Channel, Client, ClientError, Event, Script, Ticket, Transport};
+use super::receiving::Placement;
+use crate::client::{Channel, Client, ClientError, Event, RecoveryState, Script, Transport};
 use crate::clock;
 use crate::tracker::Tracker;
 
@@ -20,7 +20,7 @@ use crate::tracker::Tracker;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum State {
     /// Not connected.
-    Away,
+    Disconnected,
     /// Between the first SYN and the Socket.IO CONNECT reply.
     Connecting,
     /// Waiting for the join ack.
@@ -35,7 +35,7 @@ pub(super) enum Reason {
     /// A ramp added the peer.
     Planned,
     /// The peer replaces a member that left through churn.
-    Replaces,
+    Replacement,
     /// The peer lost its connection at this time.
     Lost(u64),
 }
@@ -44,7 +44,7 @@ pub(super) enum Reason {
 #[derive(Debug)]
 pub(super) struct Peer {
     /// The peer's room and server.
-    pub(super) seat: Seat,
+    pub(super) placement: Placement,
     /// Join requests that were repeated since it connected.
     pub(super) joins_resent: u32,
     /// The current lifecycle state.
@@ -64,7 +64,7 @@ pub(super) struct Peer {
     route: Route,
     script: Rc<Script>,
     /// The state needed to recover the lost session.
-    ticket: Option<Box<Ticket>>,
+    recovery: Option<Box<RecoveryState>>,
     client: Option<Client>,
     streams: [Option<TcpStream>; Channel::COUNT],
 }
@@ -84,7 +84,7 @@ pub(super) struct Route {
 
 /// How much to read.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Reading {
+pub(super) enum ReadMode {
     /// A single read, for slow readers.
     Once,
     /// Read until the socket is drained.
@@ -97,12 +97,12 @@ pub(super) enum Reading {
 const SLOW_RECEIVE_BUFFER: usize = 4096;
 
 impl Peer {
-    pub(super) fn new(seat: Seat, route: Route, script: Rc<Script>) -> Peer {
+    pub(super) fn new(placement: Placement, route: Route, script: Rc<Script>) -> Peer {
         Peer {
-            seat,
+            placement,
             route,
             joins_resent: 0,
-            state: State::Away,
+            state: State::Disconnected,
             wanted: false,
             reason: Reason::Planned,
             since_ns: 0,
@@ -110,7 +110,7 @@ impl Peer {
             stayed: false,
             tracker: Tracker::default(),
             script,
-            ticket: None,
+            recovery: None,
             client: None,
             streams: [None, None, None],
         }
@@ -127,17 +127,17 @@ impl Peer {
     /// # Errors
     /// The connection was refused immediately, or no local port or file descriptor is available.
     pub(super) fn connect(&mut self, epoll: &OwnedFd) -> io::Result<()> {
-        self.fail();
+        self.abort_attempt();
         self.attempts += 1;
         self.joins_resent = 0;
-        self.client = Some(Client::new(self.route.transport, Rc::clone(&self.script), self.ticket.clone()));
+        self.client = Some(Client::new(self.route.transport, Rc::clone(&self.script), self.recovery.clone()));
         self.enter(State::Connecting, clock::now_ns());
         self.open(epoll, Channel::Main)
     }
 
     /// Handles the CONNECT reply. A new session is not expected to receive earlier messages.
     pub(super) fn handle_connected(&mut self, recovered: bool) {
-        self.ticket = None;
+        self.recovery = None;
         if !recovered {
             self.stayed = false;
             self.tracker.skip_gap();
@@ -145,25 +145,25 @@ impl Peer {
     }
 
     /// Handles a lost connection. A member whose session is recoverable is still expected to receive every message.
-    pub(super) fn lose(&mut self, now_ns: u64) {
-        let (ticket, stayed) = (self.client.as_mut().and_then(Client::take_ticket), self.stayed);
+    pub(super) fn handle_lost(&mut self, now_ns: u64) {
+        let (recovery, stayed) = (self.client.as_mut().and_then(Client::take_recovery), self.stayed);
         self.close();
-        self.stayed = stayed && ticket.is_some();
-        self.ticket = ticket;
+        self.stayed = stayed && recovery.is_some();
+        self.recovery = recovery;
         self.reason = Reason::Lost(now_ns);
         self.attempts = 0;
     }
 
     /// Ends a connection attempt, but keeps the recovery state for the next one.
-    pub(super) fn fail(&mut self) {
-        let (ticket, stayed) = (self.ticket.take(), self.stayed);
+    pub(super) fn abort_attempt(&mut self) {
+        let (recovery, stayed) = (self.recovery.take(), self.stayed);
         self.close();
-        (self.ticket, self.stayed) = (ticket, stayed);
+        (self.recovery, self.stayed) = (recovery, stayed);
     }
 
     /// Switches to another server after a failed attempt, as a load balancer would.
-    pub(super) fn turn_to(&mut self, number: usize, target: SocketAddr) {
-        self.seat.target = number;
+    pub(super) fn switch_target(&mut self, number: usize, target: SocketAddr) {
+        self.placement.target = number;
         self.route.target = target;
     }
 
@@ -171,9 +171,9 @@ impl Peer {
     pub(super) fn close(&mut self) {
         self.streams = [None, None, None];
         self.client = None;
-        self.state = State::Away;
+        self.state = State::Disconnected;
         self.stayed = false;
-        self.ticket = None;
+        self.recovery = None;
     }
 
     /// Sends one packet and its attachment.
@@ -195,11 +195,11 @@ impl Peer {
     ///
     /// # Errors
     /// The connection is closed or failed.
-    pub(super) fn join_again(&mut self, epoll: &OwnedFd) -> Result<bool, ClientError> {
+    pub(super) fn resend_join(&mut self, epoll: &OwnedFd) -> Result<bool, ClientError> {
         self.joins_resent += 1;
-        let asked = self.client.as_mut().is_some_and(Client::join_again);
+        let resent = self.client.as_mut().is_some_and(Client::resend_join);
         self.flush(epoll)?;
-        Ok(asked)
+        Ok(resent)
     }
 
     /// Reads from `channel` and passes each event to `on_event`, with the time of the read.
@@ -209,7 +209,7 @@ impl Peer {
     pub(super) fn read(
         &mut self,
         channel: Channel,
-        reading: Reading,
+        mode: ReadMode,
         scratch: &mut [u8],
         mut on_event: impl FnMut(&mut Tracker, Event<'_>, u64),
     ) -> Result<(), ClientError> {
@@ -228,7 +228,7 @@ impl Peer {
             };
             let now_ns = clock::now_ns();
             client.handle_bytes(channel, &scratch[..length], &mut |event| on_event(tracker, event, now_ns))?;
-            if reading == Reading::Once || (length < scratch.len() && reading == Reading::All) {
+            if mode == ReadMode::Once || (length < scratch.len() && mode == ReadMode::All) {
                 return Ok(());
             }
         }
@@ -285,7 +285,7 @@ impl Peer {
         let socket = Socket::new(Domain::for_address(target), Type::STREAM, Some(Protocol::TCP))?;
         socket.set_nonblocking(true)?;
         socket.set_tcp_nodelay(true)?;
-        if self.seat.slow {
+        if self.placement.slow {
             socket.set_recv_buffer_size(SLOW_RECEIVE_BUFFER)?;
         }
         if let Some(source) = source {

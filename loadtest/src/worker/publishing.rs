@@ -9,22 +9,22 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
-use crate::client::Answer;
+use crate::client::Ack;
 use crate::stats::Latency;
-use crate::wire::{Account, Pace, Phase, Published, Spec};
+use crate::wire::{Pace, Phase, PublishResult, PublisherTotals, Spec};
 
 /// How long a closed loop waits for a message before abandoning it.
 const STALL_NS: u64 = 2_000_000_000;
 /// How long to wait for acks after the phase has ended.
-const ANSWER_PATIENCE_NS: u64 = 5_000_000_000;
+const ACK_TIMEOUT_NS: u64 = 5_000_000_000;
 /// Maximum number of in-flight messages tracked per publisher; older ones count as unanswered.
-const FLYING_MAX: usize = 65_536;
+const IN_FLIGHT_MAX: usize = 65_536;
 
 /// A message to send now.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Publication {
     /// The publisher's index within this worker.
-    pub(super) slot: usize,
+    pub(super) index: usize,
     /// The publisher's index across all workers.
     pub(super) publisher: u16,
     /// The message's sequence number.
@@ -42,8 +42,8 @@ pub(super) struct Publishing {
     workers: u32,
     worker: u32,
     publishers: u16,
-    answered: bool,
-    slots: Vec<Slot>,
+    acked: bool,
+    own_publishers: Vec<Publisher>,
     /// Open loop: the number of this worker's messages that have become due.
     due: u64,
     /// Closed loop: publishers that may send, with one entry per free window slot.
@@ -59,22 +59,22 @@ pub(super) struct Publishing {
 }
 
 #[derive(Debug)]
-struct Slot {
+struct Publisher {
     publisher: u16,
     /// The number of this worker's members in the publisher's room.
     audience: u32,
     sent: u32,
     /// Messages with consecutive sequence numbers, starting at the oldest unreleased one.
-    flying: VecDeque<Flying>,
+    in_flight: VecDeque<InFlight>,
     refused: Vec<u32>,
     position: Option<(String, u64)>,
 }
 
 #[derive(Debug)]
-struct Flying {
+struct InFlight {
     seq: u32,
     intended_ns: u64,
-    unanswered: bool,
+    awaits_ack: bool,
     /// Members that have not received the message yet; 0 in an open loop, which does not wait for them.
     awaited: u32,
     released: bool,
@@ -83,13 +83,13 @@ struct Flying {
 impl Publishing {
     /// Creates the state for this worker's publishers. `audience` gives the worker's member count in a room, and
     /// `acked` is whether publishes are acked. Nothing is due before [`Publishing::start`].
-    pub(super) fn new(spec: &Spec, phase: Phase, answered: bool, audience: impl Fn(u32) -> u32) -> Publishing {
+    pub(super) fn new(spec: &Spec, phase: Phase, acked: bool, audience: impl Fn(u32) -> u32) -> Publishing {
         let own = (0..spec.publishers).filter(|id| u32::from(*id) % spec.workers == spec.worker);
-        let slot = |publisher| Slot {
+        let index = |publisher| Publisher {
             publisher,
             audience: audience(spec.room_of_publisher(publisher)),
             sent: 0,
-            flying: VecDeque::new(),
+            in_flight: VecDeque::new(),
             refused: Vec::new(),
             position: None,
         };
@@ -100,8 +100,8 @@ impl Publishing {
             workers: spec.workers,
             worker: spec.worker,
             publishers: spec.publishers,
-            answered,
-            slots: own.map(slot).collect(),
+            acked,
+            own_publishers: own.map(index).collect(),
             due: 0,
             free: VecDeque::new(),
             published: 0,
@@ -121,8 +121,9 @@ impl Publishing {
         self.end_ns = start_ns.saturating_add(self.phase.duration_ns);
         if let Pace::Closed { outstanding } = self.phase.pace {
             // A publisher with neither acks nor local members has no feedback to pace it, so it does not publish.
-            let paced: Vec<usize> =
-                (0..self.slots.len()).filter(|slot| self.answered || self.slots[*slot].audience > 0).collect();
+            let paced: Vec<usize> = (0..self.own_publishers.len())
+                .filter(|index| self.acked || self.own_publishers[*index].audience > 0)
+                .collect();
             self.free = (0..outstanding).flat_map(|_| paced.iter().copied()).collect();
         }
     }
@@ -163,7 +164,7 @@ impl Publishing {
         if self.next_due() > now_ns {
             return None;
         }
-        let (slot, intended_ns) = match self.phase.pace {
+        let (index, intended_ns) = match self.phase.pace {
             Pace::Open { per_second } => self.next_scheduled(per_second)?,
             Pace::Closed { .. } if now_ns >= self.end_ns => return None,
             Pace::Closed { .. } => (self.free.pop_front()?, now_ns),
@@ -171,16 +172,16 @@ impl Publishing {
         self.due += 1;
         self.published += 1;
         self.slip.record_ns(now_ns - intended_ns);
-        let (answered, awaits) = (self.answered, self.awaits_deliveries());
-        let entry = &mut self.slots[slot];
-        let publication = Publication { slot, publisher: entry.publisher, seq: entry.sent, intended_ns };
+        let (acked, awaits) = (self.acked, self.awaits_deliveries());
+        let entry = &mut self.own_publishers[index];
+        let publication = Publication { index, publisher: entry.publisher, seq: entry.sent, intended_ns };
         entry.sent += 1;
-        if answered || awaits {
+        if acked || awaits {
             let awaited = if awaits { entry.audience } else { 0 };
-            let flying = Flying { seq: publication.seq, intended_ns, unanswered: answered, awaited, released: false };
-            entry.flying.push_back(flying);
-            self.release(slot, publication.seq);
-            self.forget_oldest(slot);
+            let in_flight = InFlight { seq: publication.seq, intended_ns, awaits_ack: acked, awaited, released: false };
+            entry.in_flight.push_back(in_flight);
+            self.release(index, publication.seq);
+            self.forget_oldest(index);
         }
         Some(publication)
     }
@@ -188,9 +189,9 @@ impl Publishing {
     /// Records a message that could not be sent because its publisher is disconnected. Members are not expected to
     /// receive it, and a closed loop does not reuse its window slot.
     pub(super) fn handle_unsent(&mut self, publication: &Publication) {
-        let Some(entry) = self.slots.get_mut(publication.slot) else { return };
-        if let Some(flying) = entry.find(publication.seq) {
-            *flying = Flying { unanswered: false, awaited: 0, released: true, ..*flying };
+        let Some(entry) = self.own_publishers.get_mut(publication.index) else { return };
+        if let Some(in_flight) = entry.find(publication.seq) {
+            *in_flight = InFlight { awaits_ack: false, awaited: 0, released: true, ..*in_flight };
             entry.forget_released();
         }
         entry.refused.push(publication.seq);
@@ -198,23 +199,23 @@ impl Publishing {
     }
 
     /// Handles the ack of message `seq` from the publisher at `index`.
-    pub(super) fn handle_answer(&mut self, slot: usize, seq: u64, answer: Answer, now_ns: u64) {
-        let Some(entry) = self.slots.get_mut(slot) else { return };
-        let Some(flying) = u32::try_from(seq).ok().and_then(|seq| entry.find(seq)) else { return };
-        if !std::mem::take(&mut flying.unanswered) {
+    pub(super) fn handle_ack(&mut self, index: usize, seq: u64, ack: Ack, now_ns: u64) {
+        let Some(entry) = self.own_publishers.get_mut(index) else { return };
+        let Some(in_flight) = u32::try_from(seq).ok().and_then(|seq| entry.find(seq)) else { return };
+        if !std::mem::take(&mut in_flight.awaits_ack) {
             return;
         }
-        let seq = flying.seq;
-        self.publish.record_ns(now_ns.saturating_sub(flying.intended_ns));
-        match answer.refusal {
+        let seq = in_flight.seq;
+        self.publish.record_ns(now_ns.saturating_sub(in_flight.intended_ns));
+        match ack.refusal {
             Some(code) => {
-                flying.awaited = 0;
+                in_flight.awaited = 0;
                 entry.refused.push(seq);
                 *self.codes.entry(code).or_default() += 1;
             }
-            None => self.check_position(slot, answer.epoch, answer.offset),
+            None => self.check_position(index, ack.epoch, ack.offset),
         }
-        self.release(slot, seq);
+        self.release(index, seq);
     }
 
     /// A member of this worker received message `seq` of `publisher` for the first time.
@@ -222,11 +223,11 @@ impl Publishing {
         if u32::from(publisher) % self.workers != self.worker {
             return;
         }
-        let slot = (u32::from(publisher) / self.workers) as usize;
-        let Some(flying) = self.slots.get_mut(slot).and_then(|entry| entry.find(seq)) else { return };
-        flying.awaited = flying.awaited.saturating_sub(1);
-        if flying.awaited == 0 {
-            self.release(slot, seq);
+        let index = (u32::from(publisher) / self.workers) as usize;
+        let Some(in_flight) = self.own_publishers.get_mut(index).and_then(|entry| entry.find(seq)) else { return };
+        in_flight.awaited = in_flight.awaited.saturating_sub(1);
+        if in_flight.awaited == 0 {
+            self.release(index, seq);
         }
     }
 
@@ -235,16 +236,16 @@ impl Publishing {
         if !self.awaits_deliveries() {
             return;
         }
-        for slot in 0..self.slots.len() {
-            while let Some(oldest) = self.slots[slot].flying.front_mut() {
+        for index in 0..self.own_publishers.len() {
+            while let Some(oldest) = self.own_publishers[index].in_flight.front_mut() {
                 if now_ns.saturating_sub(oldest.intended_ns) < STALL_NS {
                     break;
                 }
                 self.stalls += 1;
                 oldest.awaited = 0;
                 let seq = oldest.seq;
-                self.give_up_answer(slot);
-                self.release(slot, seq);
+                self.abandon_ack(index);
+                self.release(index, seq);
             }
         }
     }
@@ -252,24 +253,24 @@ impl Publishing {
     /// Whether the phase has ended and all in-flight messages have completed or timed out.
     pub(super) fn is_finished(&self, now_ns: u64) -> bool {
         let ended = now_ns >= self.end_ns;
-        let patience = self.end_ns.saturating_add(ANSWER_PATIENCE_NS);
-        ended && (now_ns >= patience || self.slots.iter().all(|slot| slot.flying.is_empty()))
+        let deadline = self.end_ns.saturating_add(ACK_TIMEOUT_NS);
+        ended && (now_ns >= deadline || self.own_publishers.iter().all(|index| index.in_flight.is_empty()))
     }
 
     /// Returns the results of the phase. `cpu_ns` and `delivered` are the worker's totals since the phase started.
-    pub(super) fn finish(mut self, cpu_ns: u64, delivered: u64, now_ns: u64) -> Published {
-        for slot in 0..self.slots.len() {
-            while !self.slots[slot].flying.is_empty() {
-                self.give_up_answer(slot);
-                self.slots[slot].flying.pop_front();
+    pub(super) fn finish(mut self, cpu_ns: u64, delivered: u64, now_ns: u64) -> PublishResult {
+        for index in 0..self.own_publishers.len() {
+            while !self.own_publishers[index].in_flight.is_empty() {
+                self.abandon_ack(index);
+                self.own_publishers[index].in_flight.pop_front();
             }
         }
-        let account = |mut slot: Slot| {
-            slot.refused.sort_unstable();
-            Account { publisher: slot.publisher, sent: slot.sent, refused: slot.refused }
+        let account = |mut index: Publisher| {
+            index.refused.sort_unstable();
+            PublisherTotals { publisher: index.publisher, sent: index.sent, refused: index.refused }
         };
-        Published {
-            accounts: self.slots.into_iter().map(account).collect(),
+        PublishResult {
+            accounts: self.own_publishers.into_iter().map(account).collect(),
             slip: self.slip,
             publish: self.publish,
             unanswered: self.unanswered,
@@ -288,44 +289,46 @@ impl Publishing {
         if per_second <= 0.0 {
             return None;
         }
-        let own = self.slots.len() as u64;
-        let slot = usize::try_from(self.due.checked_rem(own)?).ok()?;
-        let message = self.due / own * u64::from(self.publishers) + u64::from(self.slots[slot].publisher);
-        Some((slot, self.start_ns.saturating_add(nanoseconds(message as f64 / per_second))))
+        let own = self.own_publishers.len() as u64;
+        let index = usize::try_from(self.due.checked_rem(own)?).ok()?;
+        let message = self.due / own * u64::from(self.publishers) + u64::from(self.own_publishers[index].publisher);
+        Some((index, self.start_ns.saturating_add(nanoseconds(message as f64 / per_second))))
     }
 
     /// If message `seq` is done, lets its publisher send the next one.
-    fn release(&mut self, slot: usize, seq: u32) {
-        let entry = &mut self.slots[slot];
-        let Some(flying) = entry.find(seq).filter(|flying| flying.is_done() && !flying.released) else { return };
-        flying.released = true;
+    fn release(&mut self, index: usize, seq: u32) {
+        let entry = &mut self.own_publishers[index];
+        let Some(in_flight) = entry.find(seq).filter(|in_flight| in_flight.is_done() && !in_flight.released) else {
+            return;
+        };
+        in_flight.released = true;
         entry.forget_released();
         if self.awaits_deliveries() {
-            self.free.push_back(slot);
+            self.free.push_back(index);
         }
     }
 
-    fn forget_oldest(&mut self, slot: usize) {
-        if self.slots[slot].flying.len() > FLYING_MAX {
-            self.give_up_answer(slot);
-            self.slots[slot].flying.pop_front();
+    fn forget_oldest(&mut self, index: usize) {
+        if self.own_publishers[index].in_flight.len() > IN_FLIGHT_MAX {
+            self.abandon_ack(index);
+            self.own_publishers[index].in_flight.pop_front();
         }
     }
 
     /// Stops waiting for the ack of a publisher's oldest message. Its fate is unknown, so members need not receive it.
-    fn give_up_answer(&mut self, slot: usize) {
-        let entry = &mut self.slots[slot];
-        let Some(oldest) = entry.flying.front_mut() else { return };
-        if std::mem::take(&mut oldest.unanswered) {
+    fn abandon_ack(&mut self, index: usize) {
+        let entry = &mut self.own_publishers[index];
+        let Some(oldest) = entry.in_flight.front_mut() else { return };
+        if std::mem::take(&mut oldest.awaits_ack) {
             let seq = oldest.seq;
             self.unanswered += 1;
             entry.refused.push(seq);
         }
     }
 
-    fn check_position(&mut self, slot: usize, epoch: Option<String>, offset: Option<u64>) {
+    fn check_position(&mut self, index: usize, epoch: Option<String>, offset: Option<u64>) {
         let (Some(epoch), Some(offset)) = (epoch, offset) else { return };
-        let position = &mut self.slots[slot].position;
+        let position = &mut self.own_publishers[index].position;
         match position {
             Some((last_epoch, last_offset)) if *last_epoch == epoch => {
                 self.offsets_back += u64::from(offset <= *last_offset);
@@ -337,22 +340,22 @@ impl Publishing {
     }
 }
 
-impl Slot {
-    fn find(&mut self, seq: u32) -> Option<&mut Flying> {
-        let first = self.flying.front()?.seq;
-        self.flying.get_mut(seq.checked_sub(first)? as usize)
+impl Publisher {
+    fn find(&mut self, seq: u32) -> Option<&mut InFlight> {
+        let first = self.in_flight.front()?.seq;
+        self.in_flight.get_mut(seq.checked_sub(first)? as usize)
     }
 
     fn forget_released(&mut self) {
-        while self.flying.front().is_some_and(|flying| flying.released) {
-            self.flying.pop_front();
+        while self.in_flight.front().is_some_and(|in_flight| in_flight.released) {
+            self.in_flight.pop_front();
         }
     }
 }
 
-impl Flying {
+impl InFlight {
     fn is_done(&self) -> bool {
-        !self.unanswered && self.awaited == 0
+        !self.awaits_ack && self.awaited == 0
     }
 }
 

@@ -9,15 +9,15 @@ use memchr::memmem;
 
 use crate::marker::{Finder, Marker};
 use crate::stats::Latency;
-use crate::tracker::{Sighting, Tracker};
-use crate::wire::{Account, Moves, Settled, SlowReaders, Spec};
+use crate::tracker::{Receipt, Tracker};
+use crate::wire::{ChurnStats, PublisherTotals, ReceiveResult, SlowReaders, Spec};
 
 /// Maximum number of messages per publisher whose slowest delivery is recorded.
 const SLOWEST_MAX: u32 = 1_000_000;
 
 /// A client's room and server.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Seat {
+pub(super) struct Placement {
     /// The room's index.
     pub(super) room: u32,
     /// The server's index among the targets.
@@ -27,11 +27,11 @@ pub(super) struct Seat {
 }
 
 /// The start of Starling's presence notifications, after the packet type and namespace.
-const NOTICE: &[u8] = b"[\"room:";
+const PRESENCE_PREFIX: &[u8] = b"[\"room:";
 
 /// A worker's member counts at the end of a phase.
 #[derive(Debug)]
-pub(super) struct Presence {
+pub(super) struct MemberCounts {
     /// Members that were joined at the start.
     pub(super) present: u32,
     /// Members that should have been joined at the end but were not.
@@ -39,7 +39,7 @@ pub(super) struct Presence {
     /// The number of slow readers.
     pub(super) slow: u32,
     /// Churn and reconnects.
-    pub(super) moves: Moves,
+    pub(super) moves: ChurnStats,
 }
 
 /// Delivery counters and latencies for one phase.
@@ -88,24 +88,24 @@ impl Receiving {
     pub(super) fn handle_message(
         &mut self,
         spec: &Spec,
-        seat: Seat,
+        placement: Placement,
         tracker: &mut Tracker,
         packet: &[u8],
         now_ns: u64,
     ) -> Option<Marker> {
         // A slow reader may still be reading messages of an earlier phase.
-        if seat.slow {
+        if placement.slow {
             self.slow.delivered += 1;
             return None;
         }
-        let Some(marker) = self.finder.find(packet).filter(|marker| self.is_for(spec, seat, marker)) else {
-            let is_notice = memmem::find(packet, NOTICE).is_some();
+        let Some(marker) = self.finder.find(packet).filter(|marker| self.is_for(spec, placement, marker)) else {
+            let is_notice = memmem::find(packet, PRESENCE_PREFIX).is_some();
             *(if is_notice { &mut self.notices } else { &mut self.foreign }) += 1;
             return None;
         };
         self.last_ns = now_ns;
         match tracker.observe(spec.rank_in_room(marker.publisher), marker.publisher, marker.seq) {
-            Some(Sighting::Duplicate) => {
+            Some(Receipt::Duplicate) => {
                 self.duplicated += 1;
                 return None;
             }
@@ -113,12 +113,12 @@ impl Receiving {
                 self.foreign += 1;
                 return None;
             }
-            Some(Sighting::Late) => self.reordered += 1,
-            Some(Sighting::InOrder | Sighting::Ahead) => {}
+            Some(Receipt::Late) => self.reordered += 1,
+            Some(Receipt::InOrder | Receipt::Ahead) => {}
         }
         self.delivered += 1;
         let latency = now_ns.saturating_sub(marker.intended_ns);
-        let is_local = spec.target(u32::from(marker.publisher)) == seat.target;
+        let is_local = spec.target(u32::from(marker.publisher)) == placement.target;
         let series = if is_local { &mut self.local } else { &mut self.remote };
         series.record_ns(latency);
         if self.keeps_slowest {
@@ -129,8 +129,8 @@ impl Receiving {
     }
 
     /// Counts an unexpected disconnect of a member or publisher.
-    pub(super) fn handle_disconnect(&mut self, seat: Seat) {
-        *(if seat.slow { &mut self.slow.cut } else { &mut self.disconnects }) += 1;
+    pub(super) fn handle_disconnect(&mut self, placement: Placement) {
+        *(if placement.slow { &mut self.slow.cut } else { &mut self.disconnects }) += 1;
     }
 
     /// The id of the current phase, if any.
@@ -168,22 +168,22 @@ impl Receiving {
     pub(super) fn settle<'a>(
         self,
         spec: &Spec,
-        stayed: impl Iterator<Item = (Seat, &'a Tracker)>,
-        accounts: &[Account],
-        presence: Presence,
-    ) -> Settled {
+        stayed: impl Iterator<Item = (Placement, &'a Tracker)>,
+        accounts: &[PublisherTotals],
+        counts: MemberCounts,
+    ) -> ReceiveResult {
         let (mut members, mut lost) = (0, 0);
         let mut orders: BTreeMap<u32, BTreeMap<u64, u32>> = BTreeMap::new();
-        for (seat, tracker) in stayed {
+        for (placement, tracker) in stayed {
             members += 1;
-            lost += owed(spec, seat, tracker, accounts);
-            *orders.entry(seat.room).or_default().entry(tracker.order()).or_default() += 1;
+            lost += missing(spec, placement, tracker, accounts);
+            *orders.entry(placement.room).or_default().entry(tracker.order()).or_default() += 1;
         }
-        Settled {
-            present: presence.present,
-            away: presence.away,
-            moves: presence.moves,
-            slow: SlowReaders { members: presence.slow, ..self.slow },
+        ReceiveResult {
+            present: counts.present,
+            away: counts.away,
+            moves: counts.moves,
+            slow: SlowReaders { members: counts.slow, ..self.slow },
             notices: self.notices,
             members,
             delivered: self.delivered,
@@ -199,10 +199,10 @@ impl Receiving {
         }
     }
 
-    fn is_for(&self, spec: &Spec, seat: Seat, marker: &Marker) -> bool {
+    fn is_for(&self, spec: &Spec, placement: Placement, marker: &Marker) -> bool {
         self.run == Some(marker.run)
             && marker.publisher < spec.publishers
-            && spec.room_of_publisher(marker.publisher) == seat.room
+            && spec.room_of_publisher(marker.publisher) == placement.room
     }
 
     fn keep_slowest(&mut self, marker: &Marker, latency_ns: u64) {
@@ -220,8 +220,8 @@ impl Receiving {
 }
 
 /// The number of expected messages that a member has not received.
-pub(super) fn owed(spec: &Spec, seat: Seat, tracker: &Tracker, accounts: &[Account]) -> u64 {
-    let of_room = accounts.iter().filter(|account| spec.room_of_publisher(account.publisher) == seat.room);
+pub(super) fn missing(spec: &Spec, placement: Placement, tracker: &Tracker, accounts: &[PublisherTotals]) -> u64 {
+    let of_room = accounts.iter().filter(|account| spec.room_of_publisher(account.publisher) == placement.room);
     of_room.map(|account| tracker.lost(spec.rank_in_room(account.publisher), account.sent, &account.refused)).sum()
 }
 

@@ -2,7 +2,7 @@
 
 use rustix::event::epoll::EventFlags;
 
-use super::peer::{Reading, Reason, State};
+use super::peer::{ReadMode, Reason, State};
 use super::publishing::Publication;
 use super::{Outcome, Worker};
 use crate::client::{Channel, ClientError, Event};
@@ -12,12 +12,12 @@ use crate::marker::Marker;
 impl Worker {
     /// Handles an epoll event for one of a peer's sockets.
     pub(super) fn handle_ready(&mut self, index: usize, channel: Channel, flags: EventFlags) {
-        let Some(peer) = self.peers.get(index).filter(|peer| peer.state != State::Away) else { return };
+        let Some(peer) = self.peers.get(index).filter(|peer| peer.state != State::Disconnected) else { return };
         let ending = flags.intersects(EventFlags::RDHUP | EventFlags::HUP | EventFlags::ERR);
-        if !(peer.seat.slow && peer.state == State::Ready) {
-            self.read(index, channel, if ending { Reading::ToTheEnd } else { Reading::All }, usize::MAX);
+        if !(peer.placement.slow && peer.state == State::Ready) {
+            self.read(index, channel, if ending { ReadMode::ToTheEnd } else { ReadMode::All }, usize::MAX);
         } else if ending {
-            self.handle_gone(index, "closed by the server", clock::now_ns());
+            self.handle_closed(index, "closed by the server", clock::now_ns());
         }
     }
 
@@ -29,33 +29,33 @@ impl Worker {
             let index = self.slow[turn];
             for channel in Channel::ALL {
                 if self.peers[index].state == State::Ready {
-                    self.read(index, channel, Reading::Once, usize::try_from(bytes).unwrap_or(usize::MAX));
+                    self.read(index, channel, ReadMode::Once, usize::try_from(bytes).unwrap_or(usize::MAX));
                 }
             }
         }
     }
 
-    fn read(&mut self, index: usize, channel: Channel, reading: Reading, bytes: usize) {
+    fn read(&mut self, index: usize, channel: Channel, mode: ReadMode, bytes: usize) {
         let Worker { spec, scratch, receiving, publishing, outcomes, peers, .. } = self;
         let peer = &mut peers[index];
-        let seat = peer.seat;
+        let placement = peer.placement;
         let mut publishing = publishing.as_mut().filter(|publishing| publishing.awaits_deliveries());
         let length = scratch.len().min(bytes);
-        let read = peer.read(channel, reading, &mut scratch[..length], |tracker, event, now_ns| match event {
+        let read = peer.read(channel, mode, &mut scratch[..length], |tracker, event, now_ns| match event {
             Event::Message(packet) => {
-                let marker = receiving.handle_message(spec, seat, tracker, packet, now_ns);
+                let marker = receiving.handle_message(spec, placement, tracker, packet, now_ns);
                 if let (Some(publishing), Some(marker)) = (&mut publishing, marker) {
                     publishing.handle_delivery(marker.publisher, marker.seq);
                 }
             }
             Event::Connected { recovered } => outcomes.push(Outcome::Connected(now_ns, recovered)),
             Event::Joined { history } => outcomes.push(Outcome::Joined(now_ns, history)),
-            Event::Answer { id, body } => outcomes.push(Outcome::Answer(now_ns, id, spec.dialect.answer(body))),
+            Event::Ack { id, body } => outcomes.push(Outcome::Ack(now_ns, id, spec.dialect.parse_ack(body))),
         });
         let result = read.and_then(|()| peer.flush(&self.epoll));
         self.handle_outcomes(index);
         if let Err(error) = result {
-            self.handle_gone(index, &error.to_string(), clock::now_ns());
+            self.handle_closed(index, &error.to_string(), clock::now_ns());
         }
     }
 
@@ -67,7 +67,7 @@ impl Worker {
         }
         while let Some(publication) = self.publishing.as_mut().and_then(|it| it.poll_publish(clock::now_ns())) {
             if let Err(error) = self.publish(&publication) {
-                self.handle_gone(publication.slot, &error.to_string(), clock::now_ns());
+                self.handle_closed(publication.index, &error.to_string(), clock::now_ns());
                 self.publishing.iter_mut().for_each(|publishing| publishing.handle_unsent(&publication));
             }
         }
@@ -75,25 +75,25 @@ impl Worker {
 
     /// Handles a lost connection or failed attempt. The ramp retries the peers it is adding; all others follow the
     /// reconnect policy.
-    pub(super) fn handle_gone(&mut self, index: usize, why: &str, now_ns: u64) {
-        let Some(peer) = self.peers.get_mut(index).filter(|peer| peer.state != State::Away) else { return };
+    pub(super) fn handle_closed(&mut self, index: usize, reason: &str, now_ns: u64) {
+        let Some(peer) = self.peers.get_mut(index).filter(|peer| peer.state != State::Disconnected) else { return };
         if peer.state == State::Ready {
-            self.disconnects += u64::from(!peer.seat.slow);
-            self.receiving.handle_disconnect(peer.seat);
-            peer.lose(now_ns);
-            return self.turnover.handle_lost(index, 0, now_ns);
+            self.disconnects += u64::from(!peer.placement.slow);
+            self.receiving.handle_disconnect(peer.placement);
+            peer.handle_lost(now_ns);
+            return self.churn.handle_lost(index, 0, now_ns);
         }
         // Keep the recovery state for the next attempt.
-        peer.fail();
+        peer.abort_attempt();
         // Spread the clients of a failed server over the other servers, as a load balancer would.
         let targets = self.spec.targets.len().max(1);
-        let next = (peer.seat.target + 1 + index % (targets - 1).max(1)) % targets;
-        match (peer.reason, &mut self.growth) {
-            (Reason::Planned, Some(growth)) => growth.handle_failed(index, peer.attempts, why, now_ns),
+        let next = (peer.placement.target + 1 + index % (targets - 1).max(1)) % targets;
+        match (peer.reason, &mut self.ramp) {
+            (Reason::Planned, Some(ramp)) => ramp.handle_failed(index, peer.attempts, reason, now_ns),
             (Reason::Planned, None) => {}
-            (Reason::Replaces | Reason::Lost(_), _) => {
-                peer.turn_to(next, self.spec.targets[next]);
-                self.turnover.handle_lost(index, peer.attempts, now_ns);
+            (Reason::Replacement | Reason::Lost(_), _) => {
+                peer.switch_target(next, self.spec.targets[next]);
+                self.churn.handle_lost(index, peer.attempts, now_ns);
             }
         }
     }
@@ -104,9 +104,9 @@ impl Worker {
             match outcome {
                 Outcome::Connected(now_ns, recovered) => self.handle_connected(index, recovered, now_ns),
                 Outcome::Joined(now_ns, history) => self.handle_joined(index, history, now_ns),
-                Outcome::Answer(now_ns, id, answer) => {
+                Outcome::Ack(now_ns, id, ack) => {
                     if let Some(publishing) = &mut self.publishing {
-                        publishing.handle_answer(index, id, answer, now_ns);
+                        publishing.handle_ack(index, id, ack, now_ns);
                     }
                 }
             }
@@ -123,20 +123,20 @@ impl Worker {
         if is_publisher {
             peer.attempts = 0;
         }
-        match (peer.reason, &mut self.growth) {
-            (Reason::Planned, Some(growth)) => {
-                growth.handle_connected(elapsed);
+        match (peer.reason, &mut self.ramp) {
+            (Reason::Planned, Some(ramp)) => {
+                ramp.handle_connected(elapsed);
                 if is_publisher {
-                    growth.handle_ready();
+                    ramp.handle_ready();
                 }
             }
             (Reason::Planned, None) => {}
             (Reason::Lost(since_ns), _) if recovered => {
                 peer.attempts = 0;
-                self.turnover.handle_connected(elapsed);
-                self.turnover.handle_recovered(now_ns.saturating_sub(since_ns));
+                self.churn.handle_connected(elapsed);
+                self.churn.handle_recovered(now_ns.saturating_sub(since_ns));
             }
-            (Reason::Replaces | Reason::Lost(_), _) => self.turnover.handle_connected(elapsed),
+            (Reason::Replacement | Reason::Lost(_), _) => self.churn.handle_connected(elapsed),
         }
     }
 
@@ -145,26 +145,26 @@ impl Worker {
         let elapsed = now_ns.saturating_sub(peer.since_ns);
         peer.enter(State::Ready, now_ns);
         peer.attempts = 0;
-        match (peer.reason, &mut self.growth) {
-            (Reason::Planned, Some(growth)) => {
-                growth.handle_joined(elapsed, history);
-                growth.handle_ready();
+        match (peer.reason, &mut self.ramp) {
+            (Reason::Planned, Some(ramp)) => {
+                ramp.handle_joined(elapsed, history);
+                ramp.handle_ready();
             }
             (Reason::Planned, None) => {}
-            (Reason::Replaces, _) => self.turnover.handle_joined(elapsed, None),
+            (Reason::Replacement, _) => self.churn.handle_joined(elapsed, None),
             (Reason::Lost(since_ns), _) => {
-                self.turnover.handle_joined(elapsed, Some(now_ns.saturating_sub(since_ns)));
+                self.churn.handle_joined(elapsed, Some(now_ns.saturating_sub(since_ns)));
             }
         }
     }
 
     fn publish(&mut self, publication: &Publication) -> Result<(), ClientError> {
-        let Publication { slot, publisher, seq, intended_ns } = *publication;
+        let Publication { index: slot, publisher, seq, intended_ns } = *publication;
         let Some(run) = self.receiving.run() else { return Ok(()) };
         self.payload.clear();
         Marker { run, publisher, seq, intended_ns }.put(&mut self.payload, self.spec.payload);
         let template = &self.templates[slot];
-        let id = if template.answered { seq.to_string() } else { String::new() };
+        let id = if template.acked { seq.to_string() } else { String::new() };
         let (payload, attachment) =
             if template.binary { (&[][..], Some(&*self.payload)) } else { (&*self.payload, None) };
         let parts = [&template.head, id.as_bytes(), &template.middle, payload, &template.tail];

@@ -9,22 +9,22 @@ use std::collections::BinaryHeap;
 
 use crate::habits::{Reconnect, Storm};
 use crate::stats::Latency;
-use crate::wire::{Moves, Spec};
+use crate::wire::{ChurnStats, Spec};
 
 /// An action that the churn schedule requires of the worker.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Move {
+pub(super) enum ChurnAction {
     /// Replace a random member with a new one.
     Replace,
-    /// Start the disconnect storm: call [`Turnover::storm_hits`] for each member.
-    Strike,
+    /// Start the disconnect storm: call [`Churn::storm_hits`] for each member.
+    Storm,
     /// Reconnect this peer.
-    Return(usize),
+    Reconnect(usize),
 }
 
 /// One worker's churn, storm and reconnect schedule, with its statistics.
 #[derive(Debug)]
-pub(super) struct Turnover {
+pub(super) struct Churn {
     churn_s: Option<f64>,
     storm: Option<Storm>,
     reconnect: Reconnect,
@@ -33,21 +33,21 @@ pub(super) struct Turnover {
     end_ns: u64,
     next_leave_ns: u64,
     storm_ns: u64,
-    away: BinaryHeap<Reverse<(u64, usize)>>,
+    reconnects: BinaryHeap<Reverse<(u64, usize)>>,
     /// When the latest replacement or reconnect started.
     last_ns: u64,
-    moves: Moves,
+    stats: ChurnStats,
 }
 
-fn no_moves() -> Moves {
+fn empty_stats() -> ChurnStats {
     let (connect, join, reconnect) = (Latency::new(), Latency::new(), Latency::new());
-    Moves { left: 0, struck: 0, returned: 0, recovered: 0, failed: 0, connect, join, reconnect }
+    ChurnStats { left: 0, struck: 0, returned: 0, recovered: 0, failed: 0, connect, join, reconnect }
 }
 
-impl Turnover {
+impl Churn {
     /// Creates an empty schedule with the churn, storm and reconnect settings of `spec`.
-    pub(super) fn new(spec: &Spec) -> Turnover {
-        Turnover {
+    pub(super) fn new(spec: &Spec) -> Churn {
+        Churn {
             churn_s: spec.churn_s,
             storm: spec.storm,
             reconnect: spec.reconnect,
@@ -55,9 +55,9 @@ impl Turnover {
             end_ns: 0,
             next_leave_ns: u64::MAX,
             storm_ns: u64::MAX,
-            away: BinaryHeap::new(),
+            reconnects: BinaryHeap::new(),
             last_ns: 0,
-            moves: no_moves(),
+            stats: empty_stats(),
         }
     }
 
@@ -76,29 +76,29 @@ impl Turnover {
         self.end_ns = 0;
     }
 
-    /// When [`Turnover::poll_move`] next returns an action.
+    /// When [`Churn::poll_action`] next returns an action.
     pub(super) fn next_due(&self) -> u64 {
         let within = |due: u64| if due < self.end_ns { due } else { u64::MAX };
-        let back = self.away.peek().map_or(u64::MAX, |Reverse((due, _))| *due);
+        let back = self.reconnects.peek().map_or(u64::MAX, |Reverse((due, _))| *due);
         within(self.next_leave_ns).min(within(self.storm_ns)).min(back)
     }
 
     /// The next action, if one is due at `now_ns`. `members` is this worker's member count.
-    pub(super) fn poll_move(&mut self, members: u32, now_ns: u64) -> Option<Move> {
+    pub(super) fn poll_action(&mut self, members: u32, now_ns: u64) -> Option<ChurnAction> {
         if self.next_due() > now_ns {
             return None;
         }
         if self.storm_ns <= now_ns && self.storm_ns < self.end_ns {
             self.storm_ns = u64::MAX;
-            return Some(Move::Strike);
+            return Some(ChurnAction::Storm);
         }
         if self.next_leave_ns <= now_ns && self.next_leave_ns < self.end_ns {
             self.plan_leave(members);
             self.last_ns = now_ns;
-            return Some(Move::Replace);
+            return Some(ChurnAction::Replace);
         }
         self.last_ns = now_ns;
-        self.away.pop().map(|Reverse((_, peer))| Move::Return(peer))
+        self.reconnects.pop().map(|Reverse((_, peer))| ChurnAction::Reconnect(peer))
     }
 
     /// When the latest replacement or reconnect started.
@@ -107,10 +107,10 @@ impl Turnover {
     }
 
     /// Decides randomly whether the storm disconnects the next member, and counts it if so.
-    pub(super) fn is_struck(&mut self) -> bool {
+    pub(super) fn storm_hits(&mut self) -> bool {
         let point = self.random.f64();
         let struck = self.storm.is_some_and(|storm| storm.hits(point));
-        self.moves.struck += u64::from(struck);
+        self.stats.struck += u64::from(struck);
         struck
     }
 
@@ -121,41 +121,41 @@ impl Turnover {
 
     /// Counts a member that was replaced.
     pub(super) fn handle_replaced(&mut self) {
-        self.moves.left += 1;
+        self.stats.left += 1;
     }
 
     /// Schedules a reconnect for `peer` after `attempts` failed attempts.
     pub(super) fn handle_lost(&mut self, peer: usize, attempts: u32, now_ns: u64) {
-        self.moves.failed += u64::from(attempts > 0);
-        if let Some(pause) = self.reconnect.pause(attempts, self.random.f64()) {
-            self.away.push(Reverse((now_ns + u64::try_from(pause.as_nanos()).unwrap_or(0), peer)));
+        self.stats.failed += u64::from(attempts > 0);
+        if let Some(delay) = self.reconnect.delay(attempts, self.random.f64()) {
+            self.reconnects.push(Reverse((now_ns + u64::try_from(delay.as_nanos()).unwrap_or(0), peer)));
         }
     }
 
     /// Records that a peer connected to its namespace after `elapsed_ns`.
     pub(super) fn handle_connected(&mut self, elapsed_ns: u64) {
-        self.moves.connect.record_ns(elapsed_ns);
+        self.stats.connect.record_ns(elapsed_ns);
     }
 
     /// Records a join that was acked after `elapsed_ns`. `lost_ns` is the downtime of a reconnecting member.
     pub(super) fn handle_joined(&mut self, elapsed_ns: u64, lost_ns: Option<u64>) {
-        self.moves.join.record_ns(elapsed_ns);
+        self.stats.join.record_ns(elapsed_ns);
         if let Some(lost_ns) = lost_ns {
-            self.moves.returned += 1;
-            self.moves.reconnect.record_ns(lost_ns);
+            self.stats.returned += 1;
+            self.stats.reconnect.record_ns(lost_ns);
         }
     }
 
     /// Records a session that was recovered after `lost_ns` of downtime.
     pub(super) fn handle_recovered(&mut self, lost_ns: u64) {
-        self.moves.recovered += 1;
-        self.moves.returned += 1;
-        self.moves.reconnect.record_ns(lost_ns);
+        self.stats.recovered += 1;
+        self.stats.returned += 1;
+        self.stats.reconnect.record_ns(lost_ns);
     }
 
     /// Takes the statistics collected since the previous call.
-    pub(super) fn take_moves(&mut self) -> Moves {
-        std::mem::replace(&mut self.moves, no_moves())
+    pub(super) fn take_stats(&mut self) -> ChurnStats {
+        std::mem::replace(&mut self.stats, empty_stats())
     }
 
     /// Schedules the next departure, at an exponentially distributed interval with mean `churn_s / members`.
@@ -180,20 +180,20 @@ mod tests {
 
     const SECOND: u64 = 1_000_000_000;
 
-    fn turnover(churn_s: Option<f64>, storm: Option<&str>, reconnect: Reconnect) -> Turnover {
+    fn churn(churn_s: Option<f64>, storm: Option<&str>, reconnect: Reconnect) -> Churn {
         let storm = storm.map(|text| text.parse().unwrap());
-        Turnover::new(&Spec { churn_s, storm, reconnect, ..super::super::tests::spec() })
+        Churn::new(&Spec { churn_s, storm, reconnect, ..super::super::tests::spec() })
     }
 
     #[test]
-    fn as_many_go_as_the_average_stay_says_and_only_while_it_is_published() {
-        let mut turnover = turnover(Some(10.0), None, Reconnect::Official);
+    fn members_leave_at_the_churn_rate_and_only_during_a_phase() {
+        let mut turnover = churn(Some(10.0), None, Reconnect::Official);
         assert_eq!(turnover.next_due(), u64::MAX);
         turnover.start(100, SECOND, 101 * SECOND);
         let mut left = 0;
         while turnover.next_due() != u64::MAX {
             assert!(turnover.next_due() >= SECOND);
-            assert_eq!(turnover.poll_move(100, turnover.next_due()), Some(Move::Replace));
+            assert_eq!(turnover.poll_action(100, turnover.next_due()), Some(ChurnAction::Replace));
             left += 1;
         }
         // 100 members for 100 seconds, 10 seconds each.
@@ -201,33 +201,33 @@ mod tests {
     }
 
     #[test]
-    fn a_storm_strikes_once_and_its_share() {
-        let mut turnover = turnover(None, Some("30%@5s"), Reconnect::Official);
+    fn a_storm_disconnects_its_share_once() {
+        let mut turnover = churn(None, Some("30%@5s"), Reconnect::Official);
         turnover.start(10, 0, 20 * SECOND);
         assert_eq!(turnover.next_due(), 5 * SECOND);
-        assert_eq!(turnover.poll_move(10, 5 * SECOND), Some(Move::Strike));
-        let struck = (0..1000).filter(|_| turnover.is_struck()).count();
+        assert_eq!(turnover.poll_action(10, 5 * SECOND), Some(ChurnAction::Storm));
+        let struck = (0..1000).filter(|_| turnover.storm_hits()).count();
         assert!((250..350).contains(&struck), "{struck}");
-        assert_eq!((turnover.next_due(), turnover.take_moves().struck), (u64::MAX, struck as u64));
+        assert_eq!((turnover.next_due(), turnover.take_stats().struck), (u64::MAX, struck as u64));
     }
 
     #[test]
-    fn who_is_lost_comes_back_later_and_later_as_the_official_client_does() {
-        let mut turnover = turnover(None, None, Reconnect::Official);
+    fn reconnects_back_off_like_the_official_client() {
+        let mut turnover = churn(None, None, Reconnect::Official);
         let mut now = 7 * SECOND;
         for (attempts, range) in [(0, 500..=1500), (1, 1000..=3000), (2, 2000..=5000), (9, 5000..=5000)] {
             turnover.handle_lost(3, attempts, now);
             let pause_ms = (turnover.next_due() - now) / 1_000_000;
             assert!(range.contains(&pause_ms), "attempt {attempts}: {pause_ms} ms");
             now = turnover.next_due();
-            assert_eq!(turnover.poll_move(0, now), Some(Move::Return(3)));
+            assert_eq!(turnover.poll_action(0, now), Some(ChurnAction::Reconnect(3)));
         }
-        assert_eq!(turnover.take_moves().failed, 3);
+        assert_eq!(turnover.take_stats().failed, 3);
     }
 
     #[test]
-    fn who_never_comes_back_does_not() {
-        let mut turnover = turnover(None, None, Reconnect::Never);
+    fn the_never_policy_schedules_no_reconnect() {
+        let mut turnover = churn(None, None, Reconnect::Never);
         turnover.handle_lost(3, 0, 0);
         assert_eq!(turnover.next_due(), u64::MAX);
     }

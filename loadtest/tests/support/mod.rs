@@ -28,9 +28,9 @@ pub(crate) enum Fault {
     /// Message 3 has the offset of message 1.
     OffsetBack,
     /// The first member is disconnected at message 3.
-    Cut,
+    Disconnect,
     /// Message 3 is neither acked nor delivered.
-    Silence,
+    NoAck,
     /// After message 3, the first member receives the server's very first message again.
     Replay,
     /// Every connection is refused.
@@ -82,13 +82,13 @@ fn serve_one(mut stream: TcpStream, fault: Fault, room: &Mutex<Room>) -> Option<
         return stream.write_all(b"HTTP/1.1 503 Service Unavailable\r\nContent-Length: 0\r\n\r\n").ok();
     }
     stream.write_all(b"HTTP/1.1 101 Switching Protocols\r\n\r\n").ok()?;
-    say(&mut stream, r#"0{"sid":"s"}"#)?;
+    send(&mut stream, r#"0{"sid":"s"}"#)?;
     loop {
         let packet = read_packet(&mut stream)?;
         if packet == "40" {
-            say(&mut stream, r#"40{"sid":"s"}"#)?;
+            send(&mut stream, r#"40{"sid":"s"}"#)?;
             // Send a ping immediately, to exercise the client's heartbeat handling.
-            say(&mut stream, "2")?;
+            send(&mut stream, "2")?;
         } else if packet != "3" && fault != Fault::IgnoreJoins {
             handle_event(&mut stream, &packet, fault, room)?;
         }
@@ -106,17 +106,17 @@ fn handle_event(stream: &mut TcpStream, packet: &str, fault: Fault, room: &Mutex
             room.members.push(stream.try_clone().ok()?);
             let last = args[1]["history"]["last"].as_u64().unwrap_or(0);
             let history: Vec<_> = (0..last).map(|offset| json!({"offset": offset})).collect();
-            say(stream, &format!("43{id}{}", json!([{"ok": true, "epoch": "e", "offset": 0, "history": history}])))
+            send(stream, &format!("43{id}{}", json!([{"ok": true, "epoch": "e", "offset": 0, "history": history}])))
         }
         "join" => {
             room.members.push(stream.try_clone().ok()?);
-            say(stream, &format!("43{id}[]"))
+            send(stream, &format!("43{id}[]"))
         }
         "room:publish" => {
             let payload = args[1]["args"][0].as_str()?.to_owned();
-            let answer = publish(&mut room, &payload, fault)?;
-            if !answer.is_null() {
-                say(stream, &format!("43{id}{}", json!([answer])))?;
+            let ack = publish(&mut room, &payload, fault)?;
+            if !ack.is_null() {
+                send(stream, &format!("43{id}{}", json!([ack])))?;
             }
             Some(())
         }
@@ -144,7 +144,7 @@ fn publish(room: &mut Room, payload: &str, fault: Fault) -> Option<Value> {
     if hit && fault == Fault::Refuse {
         return Some(json!({"ok": false, "code": "overloaded", "message": "busy"}));
     }
-    if hit && fault == Fault::Silence {
+    if hit && fault == Fault::NoAck {
         return Some(Value::Null);
     }
     let mut frame = Vec::new();
@@ -161,7 +161,7 @@ fn publish(room: &mut Room, payload: &str, fault: Fault) -> Option<Value> {
                 room.held = Some(frame.clone());
                 Ok(())
             }
-            (Fault::Cut, true) => member.shutdown(std::net::Shutdown::Both),
+            (Fault::Disconnect, true) => member.shutdown(std::net::Shutdown::Both),
             _ => member.write_all(&frame),
         };
     }
@@ -175,7 +175,7 @@ fn publish(room: &mut Room, payload: &str, fault: Fault) -> Option<Value> {
     Some(json!({"ok": true, "epoch": "e", "offset": offset}))
 }
 
-fn say(stream: &mut TcpStream, packet: &str) -> Option<()> {
+fn send(stream: &mut TcpStream, packet: &str) -> Option<()> {
     let mut frame = Vec::new();
     put_text(&mut frame, &[packet.as_bytes()]);
     stream.write_all(&frame).ok()

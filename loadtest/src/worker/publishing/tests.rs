@@ -19,8 +19,8 @@ fn open(publishers: u16, per_second: f64) -> Publishing {
 }
 
 /// A closed loop with one publisher and three members.
-fn closed(outstanding: u32, answered: bool) -> Publishing {
-    let mut publishing = Publishing::new(&spec(1, 0, 1), phase(Pace::Closed { outstanding }, 10), answered, |_| 3);
+fn closed(outstanding: u32, acked: bool) -> Publishing {
+    let mut publishing = Publishing::new(&spec(1, 0, 1), phase(Pace::Closed { outstanding }, 10), acked, |_| 3);
     publishing.start(0);
     publishing
 }
@@ -30,12 +30,12 @@ fn due(publishing: &mut Publishing, now_ns: u64) -> Vec<(u16, u32, u64)> {
     publications.map(|it| (it.publisher, it.seq, it.intended_ns)).collect()
 }
 
-fn yes(offset: u64) -> Answer {
-    Answer { epoch: Some("e".to_owned()), offset: Some(offset), ..Answer::default() }
+fn accepted(offset: u64) -> Ack {
+    Ack { epoch: Some("e".to_owned()), offset: Some(offset), ..Ack::default() }
 }
 
-fn no() -> Answer {
-    Answer { refusal: Some("overloaded".to_owned()), ..Answer::default() }
+fn refused() -> Ack {
+    Ack { refusal: Some("overloaded".to_owned()), ..Ack::default() }
 }
 
 #[test]
@@ -94,27 +94,27 @@ fn halting_ends_the_schedule_at_once() {
     due(&mut publishing, 0);
     publishing.halt(SECOND / 20);
     assert_eq!(due(&mut publishing, SECOND), []);
-    publishing.handle_answer(0, 0, yes(1), SECOND / 10);
+    publishing.handle_ack(0, 0, accepted(1), SECOND / 10);
     assert!(publishing.is_finished(SECOND / 10));
 }
 
 #[test]
-fn a_closed_loop_waits_for_the_answer_and_for_every_member() {
+fn a_closed_loop_waits_for_the_ack_and_for_every_member() {
     let mut publishing = closed(2, true);
     assert_eq!(due(&mut publishing, 5), [(0, 0, 5), (0, 1, 5)]);
-    publishing.handle_answer(0, 0, yes(1), 6);
+    publishing.handle_ack(0, 0, accepted(1), 6);
     (0..2).for_each(|_| publishing.handle_delivery(0, 0));
     assert_eq!(due(&mut publishing, 7), [], "one member is missing");
     publishing.handle_delivery(0, 0);
     assert_eq!(due(&mut publishing, 8), [(0, 2, 8)]);
     (0..3).for_each(|_| publishing.handle_delivery(0, 1));
     assert_eq!(due(&mut publishing, 9), [], "the ack is missing");
-    publishing.handle_answer(0, 1, yes(2), 9);
+    publishing.handle_ack(0, 1, accepted(2), 9);
     assert_eq!(due(&mut publishing, 10), [(0, 3, 10)]);
 }
 
 #[test]
-fn without_answers_deliveries_are_enough() {
+fn without_acks_deliveries_release_a_message() {
     let mut publishing = closed(1, false);
     due(&mut publishing, 1);
     (0..3).for_each(|_| publishing.handle_delivery(0, 0));
@@ -135,12 +135,12 @@ fn a_message_released_out_of_turn_makes_room_for_one_more_only() {
 fn a_refused_message_makes_room_without_a_delivery() {
     let mut publishing = closed(1, true);
     due(&mut publishing, 1);
-    publishing.handle_answer(0, 0, no(), 2);
+    publishing.handle_ack(0, 0, refused(), 2);
     assert_eq!(due(&mut publishing, 3), [(0, 1, 3)]);
 }
 
 #[test]
-fn a_publisher_without_audience_and_answers_stays_silent() {
+fn a_closed_loop_without_members_or_acks_sends_nothing() {
     let pace = Pace::Closed { outstanding: 1 };
     let mut publishing = Publishing::new(&spec(1, 0, 1), phase(pace, 10), false, |_| 0);
     publishing.start(0);
@@ -149,14 +149,14 @@ fn a_publisher_without_audience_and_answers_stays_silent() {
 }
 
 #[test]
-fn an_unsent_message_is_owed_to_nobody_and_sends_no_other_in_its_place() {
-    for answered in [true, false] {
-        let mut publishing = closed(2, answered);
+fn an_unsent_message_is_not_expected_and_frees_no_window_slot() {
+    for acked in [true, false] {
+        let mut publishing = closed(2, acked);
         let unsent = publishing.poll_publish(1).unwrap();
         let sent = publishing.poll_publish(1).unwrap();
         publishing.handle_unsent(&unsent);
         assert_eq!(due(&mut publishing, 2), []);
-        publishing.handle_answer(0, u64::from(sent.seq), yes(1), 2);
+        publishing.handle_ack(0, u64::from(sent.seq), accepted(1), 2);
         (0..3).for_each(|_| publishing.handle_delivery(0, sent.seq));
         assert_eq!(due(&mut publishing, 3).len(), 1);
         let published = publishing.finish(0, 0, 3);
@@ -169,7 +169,7 @@ fn an_unsent_message_is_owed_to_nobody_and_sends_no_other_in_its_place() {
 fn a_lost_message_stalls_a_closed_loop_only_for_a_while() {
     let mut publishing = closed(1, true);
     due(&mut publishing, 0);
-    publishing.handle_answer(0, 0, yes(1), 1);
+    publishing.handle_ack(0, 0, accepted(1), 1);
     publishing.handle_timeout(STALL_NS - 1);
     assert_eq!(due(&mut publishing, STALL_NS), []);
     publishing.handle_timeout(STALL_NS);
@@ -179,16 +179,16 @@ fn a_lost_message_stalls_a_closed_loop_only_for_a_while() {
 }
 
 #[test]
-fn members_are_not_owed_what_was_refused_or_never_answered() {
+fn refused_and_unacked_messages_are_not_expected() {
     let mut publishing = open(1, 10.0);
     due(&mut publishing, SECOND);
-    publishing.handle_answer(0, 3, no(), SECOND);
+    publishing.handle_ack(0, 3, refused(), SECOND);
     for seq in (0..11).filter(|seq| ![3, 7].contains(seq)) {
-        publishing.handle_answer(0, seq, yes(seq + 1), SECOND);
+        publishing.handle_ack(0, seq, accepted(seq + 1), SECOND);
     }
     due(&mut publishing, 2 * SECOND);
     assert!(!publishing.is_finished(2 * SECOND));
-    assert!(publishing.is_finished(2 * SECOND + ANSWER_PATIENCE_NS));
+    assert!(publishing.is_finished(2 * SECOND + ACK_TIMEOUT_NS));
     let published = publishing.finish(0, 0, 3 * SECOND);
     let [account] = published.accounts.as_slice() else { panic!("one publisher") };
     assert_eq!(account.sent, 20);
@@ -202,27 +202,22 @@ fn offsets_must_rise_while_the_epoch_stays() {
     let mut publishing = open(1, 10.0);
     due(&mut publishing, SECOND);
     for (seq, offset) in [(0, 5), (1, 9), (2, 9), (3, 4), (4, 10)] {
-        publishing.handle_answer(0, seq, yes(offset), SECOND);
+        publishing.handle_ack(0, seq, accepted(offset), SECOND);
     }
-    publishing.handle_answer(
-        0,
-        5,
-        Answer { epoch: Some("f".to_owned()), offset: Some(1), ..Answer::default() },
-        SECOND,
-    );
+    publishing.handle_ack(0, 5, Ack { epoch: Some("f".to_owned()), offset: Some(1), ..Ack::default() }, SECOND);
     let published = publishing.finish(0, 0, SECOND);
     assert_eq!((published.offsets_back, published.epochs_changed), (2, 1));
 }
 
 #[test]
-fn an_answer_counts_once_and_one_to_nothing_counts_never() {
+fn duplicate_and_unknown_acks_are_ignored() {
     let mut publishing = open(1, 10.0);
     due(&mut publishing, 0);
-    publishing.handle_answer(0, 0, yes(1), 1);
-    publishing.handle_answer(0, 0, yes(1), 2);
-    publishing.handle_answer(0, 77, no(), 3);
-    publishing.handle_answer(5, 0, no(), 3);
-    publishing.handle_answer(0, u64::MAX, no(), 3);
+    publishing.handle_ack(0, 0, accepted(1), 1);
+    publishing.handle_ack(0, 0, accepted(1), 2);
+    publishing.handle_ack(0, 77, refused(), 3);
+    publishing.handle_ack(5, 0, refused(), 3);
+    publishing.handle_ack(0, u64::MAX, refused(), 3);
     let published = publishing.finish(0, 0, 4);
     assert_eq!((published.publish.count(), published.offsets_back, published.codes.len()), (1, 0, 0));
 }

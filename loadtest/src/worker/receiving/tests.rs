@@ -2,48 +2,48 @@
 
 use super::*;
 use crate::worker::tests::spec;
-use crate::worker::turnover::Turnover;
+use crate::worker::turnover::Churn;
 
 const RUN: u32 = 9;
-const SEAT: Seat = Seat { room: 0, target: 0, slow: false };
+const PLACEMENT: Placement = Placement { room: 0, target: 0, slow: false };
 
 struct Member {
     spec: Spec,
-    seat: Seat,
+    placement: Placement,
     tracker: Tracker,
     receiving: Receiving,
 }
 
 impl Member {
-    fn new(spec: Spec, seat: Seat) -> Member {
+    fn new(spec: Spec, placement: Placement) -> Member {
         let mut tracker = Tracker::default();
         tracker.reset(spec.publishers_per_room());
-        Member { spec, seat, tracker, receiving: Receiving::new(Some(RUN), true) }
+        Member { spec, placement, tracker, receiving: Receiving::new(Some(RUN), true) }
     }
 
     /// Receives at 5 ms a message scheduled for 1 ms. Returns whether it was new.
     fn receive(&mut self, run: u32, publisher: u16, seq: u32) -> bool {
         let mut packet = b"42[\"m\",\"".to_vec();
         Marker { run, publisher, seq, intended_ns: 1_000_000 }.put(&mut packet, 64);
-        let Member { spec, seat, tracker, receiving } = self;
-        receiving.handle_message(spec, *seat, tracker, &packet, 5_000_000).is_some()
+        let Member { spec, placement, tracker, receiving } = self;
+        receiving.handle_message(spec, *placement, tracker, &packet, 5_000_000).is_some()
     }
 
-    fn settle(self, sent: u32, refused: &[u32]) -> Settled {
-        let account = Account { publisher: 0, sent, refused: refused.to_vec() };
-        let moves = Turnover::new(&self.spec).take_moves();
-        let presence = Presence { present: 1, away: 0, slow: 0, moves };
-        self.receiving.settle(&self.spec, [(self.seat, &self.tracker)].into_iter(), &[account], presence)
+    fn settle(self, sent: u32, refused: &[u32]) -> ReceiveResult {
+        let account = PublisherTotals { publisher: 0, sent, refused: refused.to_vec() };
+        let moves = Churn::new(&self.spec).take_stats();
+        let counts = MemberCounts { present: 1, away: 0, slow: 0, moves };
+        self.receiving.settle(&self.spec, [(self.placement, &self.tracker)].into_iter(), &[account], counts)
     }
 }
 
 #[test]
-fn a_message_of_another_run_or_of_nobody_is_foreign_and_changes_nothing() {
-    let mut member = Member::new(spec(), SEAT);
+fn a_message_of_another_run_or_unknown_publisher_is_foreign() {
+    let mut member = Member::new(spec(), PLACEMENT);
     assert!(!member.receive(RUN - 1, 0, 0));
     assert!(!member.receive(RUN, 1, 0));
     let unmarked = b"42[\"m\",\"hello\"]";
-    assert!(member.receiving.handle_message(&member.spec, SEAT, &mut member.tracker, unmarked, 1).is_none());
+    assert!(member.receiving.handle_message(&member.spec, PLACEMENT, &mut member.tracker, unmarked, 1).is_none());
     assert!(member.receive(RUN, 0, 0));
     let settled = member.settle(1, &[]);
     assert_eq!((settled.foreign, settled.delivered, settled.lost, settled.duplicated), (3, 1, 0, 0));
@@ -52,16 +52,16 @@ fn a_message_of_another_run_or_of_nobody_is_foreign_and_changes_nothing() {
 #[test]
 fn a_message_of_another_room_is_foreign() {
     let two_rooms = Spec { rooms: 2, publishers: 4, ..spec() };
-    let mut member = Member::new(two_rooms, Seat { room: 1, target: 0, slow: false });
+    let mut member = Member::new(two_rooms, Placement { room: 1, target: 0, slow: false });
     assert!(member.receive(RUN, 1, 0) && member.receive(RUN, 3, 0));
     assert!(!member.receive(RUN, 0, 0) && !member.receive(RUN, 2, 0));
     assert_eq!(member.settle(0, &[]).foreign, 2);
 }
 
 #[test]
-fn latency_counts_from_the_intended_time_and_knows_the_way() {
+fn latency_counts_from_the_intended_time_and_separates_local_from_remote() {
     let targets = vec!["127.0.0.1:1".parse().unwrap(), "127.0.0.1:2".parse().unwrap()];
-    let mut member = Member::new(Spec { targets, publishers: 2, ..spec() }, SEAT);
+    let mut member = Member::new(Spec { targets, publishers: 2, ..spec() }, PLACEMENT);
     member.receive(RUN, 0, 0);
     member.receive(RUN, 1, 0);
     member.receive(RUN, 1, 1);
@@ -73,7 +73,7 @@ fn latency_counts_from_the_intended_time_and_knows_the_way() {
 
 #[test]
 fn everything_is_counted_once() {
-    let mut member = Member::new(spec(), SEAT);
+    let mut member = Member::new(spec(), PLACEMENT);
     for seq in [0, 2, 1, 1, 5] {
         member.receive(RUN, 0, seq);
     }
@@ -84,7 +84,7 @@ fn everything_is_counted_once() {
 
 #[test]
 fn between_phases_everything_is_foreign() {
-    let mut member = Member::new(spec(), SEAT);
+    let mut member = Member::new(spec(), PLACEMENT);
     member.receiving = Receiving::new(None, true);
     assert!(!member.receive(RUN, 0, 0));
     assert_eq!(member.receiving.delivered(), 0);
@@ -92,19 +92,19 @@ fn between_phases_everything_is_foreign() {
 
 #[test]
 fn a_slow_reader_is_counted_apart_whatever_it_reads() {
-    let mut member = Member::new(spec(), Seat { slow: true, ..SEAT });
+    let mut member = Member::new(spec(), Placement { slow: true, ..PLACEMENT });
     assert!(!member.receive(RUN, 0, 0) && !member.receive(RUN - 1, 0, 5));
-    member.receiving.handle_disconnect(member.seat);
+    member.receiving.handle_disconnect(member.placement);
     let settled = member.settle(0, &[]);
     assert_eq!((settled.slow.delivered, settled.slow.cut), (2, 1));
     assert_eq!((settled.delivered, settled.foreign, settled.disconnects), (0, 0, 0));
 }
 
 #[test]
-fn a_notice_about_other_members_is_not_foreign() {
-    let mut member = Member::new(spec(), SEAT);
+fn a_presence_notification_is_not_foreign() {
+    let mut member = Member::new(spec(), PLACEMENT);
     let notice = br#"42["room:joined",{"room":"r","member":{"id":"x"}}]"#;
-    assert!(member.receiving.handle_message(&member.spec, SEAT, &mut member.tracker, notice, 1).is_none());
+    assert!(member.receiving.handle_message(&member.spec, PLACEMENT, &mut member.tracker, notice, 1).is_none());
     let settled = member.settle(0, &[]);
     assert_eq!((settled.notices, settled.foreign), (1, 0));
 }
