@@ -1,43 +1,40 @@
-//! `loadtest`: measures Socket.IO servers honestly.
+//! `loadtest`: a load generator for Socket.IO servers.
 //!
-//! The schedule is an open loop, latency counts from the time a message *should* have left, every message is accounted
-//! for at every member, and a run in which the generator itself was late says so instead of blaming the server.
+//! The schedule is an open loop, latency is measured from each message's intended send time, and every message is
+//! accounted for at every member. If the generator itself falls behind, the run is reported as invalid.
 //!
-//! What is asked: `args`, `scenario`, `habits`, `rooms`, `plan`, `expect` → what it means here: `settings`, `limits`,
-//! `outlook` → who does it: `coordinator` gives orders over `wire` to each `worker`, whose connections are `client`s that find
-//! `marker`s and keep a `tracker` → what came of it: `timeline` (with `watch`, `marks`), `stats`, `step` → how it is told:
-//! `view`, `live`, `exporter`, `report`, `compare`. `find` searches with the same coordinator; `trial` tries promises of its own.
+//! A *member* is a client that joins a room, and a *publisher* is a client that publishes to one. A *plan* consists of
+//! *ramps*, which change the number of members, and *holds*, which publish and measure. A worker executes a hold as a
+//! *phase*, and its merged result is a *step*.
+//!
+//! Each module imports only from those listed before it:
+//!
+//! | Module | Responsibility |
+//! |---|---|
+//! | `util` | clock, histograms, input parsing and number formatting |
+//! | `client` | a sans-I/O Socket.IO and NATS client |
+//! | `scenario` | the load to generate and the expectations to check |
+//! | `worker` | the processes that hold the connections, and their control messages |
+//! | `monitor` | resource usage of the servers, and a description of this machine |
+//! | `settings` | the arguments of a run and their validation |
+//! | `results` | steps, the per-second timeline and the verdict |
+//! | `report` | text, JSON and HTML reports, and comparisons |
+//! | `view` | progress output during a run |
+//! | `coordinator` | drives the workers through a plan or a rate search |
+//! | `trial` | self-contained checks of specific server guarantees |
+//! | `cli` | the subcommands |
 
-mod args;
+mod cli;
 mod client;
-mod clock;
-mod compare;
 mod coordinator;
-mod expect;
-mod exporter;
-mod find;
-mod habits;
-mod input;
-mod limits;
-mod live;
-mod marker;
-mod marks;
-mod outlook;
-mod plan;
-mod remote;
+mod monitor;
 mod report;
-mod rooms;
+mod results;
 mod scenario;
-mod server;
 mod settings;
-mod stats;
-mod step;
-mod timeline;
-mod tracker;
 mod trial;
+mod util;
 mod view;
-mod watch;
-mod wire;
 mod worker;
 
 use std::net::TcpListener;
@@ -51,12 +48,15 @@ use tokio::signal::unix::{SignalKind, signal};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
-use args::{Cli, Command, Outputs, RunArgs};
-use coordinator::{Run, RunError};
-use find::Found;
-use report::{Document, JsonReport, Verdict};
+use cli::{Cli, Command};
+use coordinator::{RunError, find};
+use monitor::server;
+use report::{Document, JsonReport, compare};
+use results::outcome::{Found, Run, Verdict};
 use settings::Settings;
-use view::View;
+use settings::args::{Outputs, RunArgs};
+use view::{View, exporter};
+use worker::remote;
 
 /// The tool itself failed, for example because a worker died or a file could not be written.
 const EXIT_FAILED: u8 = 1;
@@ -82,10 +82,10 @@ fn main() -> ExitCode {
         }
         Command::Scenario { name } => scenario(name.as_deref()),
         Command::Schema => report::write_all(&mut std::io::stdout(), &report::schema()).map(|()| 0).map_err(Into::into),
-        Command::Joins(args) => trial::joins(&args).map(verdict),
-        Command::Stalled(args) => trial::stalled(&args).map(verdict),
-        Command::Waiting(args) => trial::waiting(&args).map(verdict),
-        Command::Overload(args) => trial::overload(&args).map(verdict),
+        Command::Joins(args) => trial::run(trial::joins::run(&args)).map(verdict),
+        Command::Stalled(args) => trial::run(trial::stalled::run(&args)).map(verdict),
+        Command::Waiting(args) => trial::run(trial::waiting::run(&args)).map(verdict),
+        Command::Overload(args) => trial::run(trial::overload::run(&args)).map(verdict),
     };
     ExitCode::from(outcome.unwrap_or_else(|error| {
         eprintln!("error: {error:#}");
@@ -144,7 +144,7 @@ fn check(args: RunArgs) -> anyhow::Result<Option<Settings>> {
 
 fn plan(args: RunArgs) -> anyhow::Result<u8> {
     let Some(settings) = check(args)? else { return Ok(EXIT_USAGE) };
-    report::write_all(&mut std::io::stdout(), &outlook::preview(&settings))?;
+    report::write_all(&mut std::io::stdout(), &report::preview(&settings))?;
     Ok(0)
 }
 

@@ -16,6 +16,7 @@ mod websocket;
 
 pub(crate) use dialect::{Ack, Dialect, JoinOptions, PublishTemplate};
 pub(crate) use session::{RecoveryState, Script};
+pub(crate) use websocket::{MASK, upgrade_request};
 
 use std::rc::Rc;
 

@@ -6,8 +6,8 @@ use std::rc::Rc;
 
 use serde::Deserialize;
 
+use super::dialect::{Dialect, JoinOptions};
 use super::{ClientError, Event, msgpack};
-use crate::client::dialect::{Dialect, JoinOptions};
 
 /// The ack id of a join. Members never publish, so it cannot collide with the id of a publish.
 const JOIN_ID: u64 = 0;

@@ -7,7 +7,7 @@ use super::session::{Outbox, Session};
 use super::{ClientError, Event, HTTP_HEAD_MAX, PATH, read_buffered};
 
 /// A fixed mask is safe: masking protects proxies from browser scripts, and this client runs no scripts.
-const MASK: [u8; 4] = [0x5a, 0xc3, 0x3c, 0xa5];
+pub(crate) const MASK: [u8; 4] = [0x5a, 0xc3, 0x3c, 0xa5];
 /// A fixed `Sec-WebSocket-Key`. The load generator does not verify `Sec-WebSocket-Accept`.
 const KEY: &str = "bG9hZHRlc3Qta2V5LTAwMQ==";
 
@@ -36,12 +36,8 @@ impl WebSocket {
         self.upgraded
     }
 
-    fn with_query(host: &str, session: &str) -> WebSocket {
-        let request = format!(
-            "GET {PATH}&transport=websocket{session} HTTP/1.1\r\nHost: {host}\r\nConnection: Upgrade\r\nUpgrade: websocket\r\n\
-             Sec-WebSocket-Version: 13\r\nSec-WebSocket-Key: {KEY}\r\n\r\n"
-        );
-        WebSocket { upgraded: false, rest: Vec::new(), out: request.into_bytes() }
+    fn with_query(host: &str, query: &str) -> WebSocket {
+        WebSocket { upgraded: false, rest: Vec::new(), out: upgrade_request(host, query).into_bytes() }
     }
 
     pub(super) fn output(&mut self) -> &mut Vec<u8> {
@@ -96,6 +92,14 @@ impl WebSocket {
         }
         Ok(used)
     }
+}
+
+/// The HTTP request that opens an Engine.IO WebSocket. `query` is appended to the query string.
+pub(crate) fn upgrade_request(host: &str, query: &str) -> String {
+    format!(
+        "GET {PATH}&transport=websocket{query} HTTP/1.1\r\nHost: {host}\r\nConnection: Upgrade\r\n\
+         Upgrade: websocket\r\nSec-WebSocket-Version: 13\r\nSec-WebSocket-Key: {KEY}\r\n\r\n"
+    )
 }
 
 fn put_text(out: &mut Vec<u8>, parts: &[&[u8]]) {

@@ -14,8 +14,8 @@ use tokio::sync::mpsc;
 use tokio::time::timeout;
 use tokio_util::task::TaskTracker;
 
-use crate::remote::Remote;
-use crate::wire::{Spec, WorkerCommand, WorkerEvent};
+use crate::worker::messages::{Spec, WorkerCommand, WorkerEvent};
+use crate::worker::remote::Remote;
 
 /// Capacity of the event channel. When it is full, backpressure reaches the workers.
 const EVENTS_MAX: usize = 256;

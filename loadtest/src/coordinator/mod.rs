@@ -4,8 +4,10 @@
 //!   message is therefore never counted as lost for a member that could not have received it.
 //! - An interrupt stops publishing but not accounting: the partial measurement is completed and reported.
 
-mod enlist;
+pub(crate) mod find;
 mod fleet;
+mod mark_file;
+mod setup;
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -15,16 +17,17 @@ use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
 use self::fleet::Fleet;
-use crate::clock;
-use crate::marks::MarkFile;
-use crate::plan::Segment;
-use crate::server::{Metrics, ServerError, Servers, Usage, change};
+use self::mark_file::MarkFile;
+use crate::monitor::sampler::Sampler;
+use crate::monitor::server::{Metrics, ServerError, Servers, Usage, change};
+use crate::results::outcome::Run;
+use crate::results::step::{Measured, RampTotals, Step};
+use crate::results::timeline::{MarkKind, Recorder};
+use crate::scenario::plan::{Pace, Segment};
 use crate::settings::Settings;
-use crate::step::{Measured, RampTotals, Step};
-use crate::timeline::{MarkKind, Recorder, Timeline};
+use crate::util::clock;
 use crate::view::View;
-use crate::watch::Sampler;
-use crate::wire::{Pace, Phase, PublishResult, RampResult, ReceiveResult, WorkerCommand, WorkerEvent};
+use crate::worker::messages::{Phase, PublishResult, RampResult, ReceiveResult, WorkerCommand, WorkerEvent};
 
 pub(crate) use self::fleet::FleetError;
 
@@ -34,19 +37,6 @@ const LEAD_NS: u64 = 100_000_000;
 const FRAME: Duration = Duration::from_millis(200);
 /// How long to wait for clients to reconnect before the next measurement.
 const RECONNECT_TIMEOUT_NS: u64 = 15_000_000_000;
-
-/// The results of a run.
-#[derive(Debug)]
-pub(crate) struct Run {
-    /// The measurements in order; fewer than planned if a step failed or the run was interrupted.
-    pub(crate) steps: Vec<Step>,
-    /// Whether the user interrupted the run.
-    pub(crate) interrupted: bool,
-    /// Server counters over the whole run.
-    pub(crate) metrics: Metrics,
-    /// The per-second record.
-    pub(crate) timeline: Timeline,
-}
 
 /// Why a run has no result.
 #[derive(Debug, thiserror::Error)]
@@ -165,8 +155,8 @@ impl<'a> Coordinator<'a> {
         let servers = Servers::new(settings.server_pids.clone(), settings.admins.clone());
         let idle = servers.usage()?;
         let metrics_before = servers.metrics()?;
-        let specs = (0..settings.procs).map(|worker| enlist::spec(settings, worker)).collect();
-        let remotes = enlist::connect_remotes(settings, view)?;
+        let specs = (0..settings.procs).map(|worker| setup::spec(settings, worker)).collect();
+        let remotes = setup::connect_remotes(settings, view).map_err(RunError::Remote)?;
         let fleet = Fleet::start(specs, remotes, tasks).await?;
         let sampler = Sampler::start(&settings.admins, &settings.server_pids, tasks);
         let recorder = Recorder::new(fleet.size(), sampler.names(), clock::now_ns());

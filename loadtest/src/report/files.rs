@@ -6,8 +6,8 @@ use std::path::{Path, PathBuf};
 
 use serde_json::Value;
 
-use super::{count, milliseconds};
-use crate::args::Outputs;
+use crate::settings::args::Outputs;
+use crate::util::format::{count, milliseconds};
 
 /// The HTML template. Its scripts render the embedded JSON report.
 const PAGE: &str = include_str!("../../assets/report/page.html");
@@ -66,7 +66,8 @@ impl JsonReport {
     /// # Errors
     /// The file cannot be read or is not a report.
     pub(crate) fn read(path: &Path) -> Result<JsonReport, FileError> {
-        let text = crate::input::read_text(path).map_err(|error| FileError::Io { path: path.to_owned(), error })?;
+        let text =
+            crate::util::input::read_text(path).map_err(|error| FileError::Io { path: path.to_owned(), error })?;
         JsonReport::parse(text).map_err(|reason| FileError::NotAReport { path: path.to_owned(), reason })
     }
 }
@@ -86,7 +87,7 @@ pub(crate) fn write(report: &JsonReport, outputs: &Outputs) -> Result<(), FileEr
     for (path, render) in renderers {
         let Some(path) = path else { continue };
         let written = match path.to_str() {
-            Some("-") => super::write_all(&mut std::io::stdout(), &render(report)),
+            Some("-") => write_all(&mut std::io::stdout(), &render(report)),
             Some(_) | None => std::fs::write(path, render(report)),
         };
         if let Err(error) = written {
@@ -94,6 +95,14 @@ pub(crate) fn write(report: &JsonReport, outputs: &Outputs) -> Result<(), FileEr
         }
     }
     outcome
+}
+
+/// Writes `text` and flushes.
+///
+/// # Errors
+/// The pipe is closed or the disk is full.
+pub(crate) fn write_all(out: &mut impl std::io::Write, text: &str) -> std::io::Result<()> {
+    out.write_all(text.as_bytes()).and_then(|()| out.flush())
 }
 
 /// Renders a self-contained HTML page.
@@ -186,7 +195,12 @@ mod tests {
             "tool": {"name": "loadtest"},
             "conclusion": "PASS </script>",
             "command": ["loadtest", "run", "chat"],
-            "steps": [{"members": 1000, "deliveries_per_second": 12_345.6, "latency": {"deliver": {"p50_ms": 1.5}}, "lost": 0}],
+            "steps": [{
+                "members": 1000,
+                "deliveries_per_second": 12_345.6,
+                "latency": {"deliver": {"p50_ms": 1.5}},
+                "lost": 0,
+            }],
             "timeline": {
                 "nodes": ["a"],
                 "seconds": [{"at_s": 1.0, "members": 7, "nodes": [{"up": true, "cores": 0.5}]}],

@@ -2,14 +2,14 @@
 
 use std::fmt::Write as _;
 
-use super::{Verdict, bytes, count, machine, milliseconds};
-use crate::coordinator::Run;
-use crate::find::Found;
+use crate::monitor::machine::machine;
+use crate::results::outcome::{Found, Run, Verdict};
+use crate::results::step::Step;
+use crate::results::timeline::Second;
+use crate::scenario::plan::Pace;
 use crate::settings::Settings;
-use crate::stats::Summary;
-use crate::step::Step;
-use crate::timeline::Second;
-use crate::wire::Pace;
+use crate::util::format::{bytes, count, milliseconds};
+use crate::util::stats::Summary;
 
 /// The baseline that the `baseline` preset compares against: 2,500 to 3,500 connections per Socket.IO process.
 const BASELINE_CONNECTIONS: (u32, u32) = (2500, 3500);
@@ -212,7 +212,8 @@ fn write_step(out: &mut String, settings: &Settings, step: &Step) -> std::fmt::R
     if let Some(server) = step.server {
         writeln!(
             out,
-            "  server      {:.2} CPU s = {:.2} cores  {:.2} CPU s per million deliveries  RSS {}  {} B per connection  {} threads",
+            "  server      {:.2} CPU s = {:.2} cores  {:.2} CPU s per million deliveries  RSS {}  \
+             {} B per connection  {} threads",
             server.cpu_seconds,
             server.cores,
             server.cpu_seconds_per_million,

@@ -1,16 +1,23 @@
 //! Tests which command lines are accepted or rejected, and the error messages.
 
-use clap::Parser as _;
+use clap::Parser;
 
 use super::*;
-use crate::args::{Cli, Command};
+
+#[derive(Parser)]
+struct RunCommand {
+    #[command(flatten)]
+    args: RunArgs,
+}
+
+/// Parses and validates a command line. The first word, the subcommand, is ignored.
+pub(crate) fn parse<'a>(words: impl IntoIterator<Item = &'a str>) -> Result<Settings, String> {
+    let command = RunCommand::try_parse_from(words).map_err(|error| error.to_string())?;
+    command.args.check(20_000).map_err(|error| error.to_string())
+}
 
 fn check(line: &str) -> Result<Settings, String> {
-    let words = std::iter::once("loadtest").chain(line.split_whitespace());
-    let Command::Run(args) = Cli::try_parse_from(words).map_err(|error| error.to_string())?.command else {
-        return Err("not a run".to_owned());
-    };
-    args.check(20_000).map_err(|error| error.to_string())
+    parse(line.split_whitespace())
 }
 
 #[test]

@@ -15,9 +15,9 @@ use tokio_util::task::TaskTracker;
 
 use super::peer::Peer;
 use super::publisher::{self, Pace, Progress};
-use super::{EVENT, ROOM, Target, TrialError};
-use crate::clock;
-use crate::stats::{Latency, Summary};
+use super::{EVENT, Outcome, ROOM, Target, TrialError};
+use crate::util::clock;
+use crate::util::stats::{Latency, Summary};
 
 /// The share of the requested rate that must be acked for the trial to pass.
 const RATE_MIN: f64 = 0.95;
@@ -65,9 +65,9 @@ pub(crate) struct Joins {
     failures: Vec<String>,
 }
 
-impl Joins {
+impl Outcome for Joins {
     /// Whether every client received every message, at the requested rate.
-    pub(crate) fn passes(&self) -> bool {
+    fn passes(&self) -> bool {
         self.whole == self.clients as usize
             && self.refused == 0
             && self.acked_per_second >= RATE_MIN * f64::from(self.asked_per_second)
@@ -94,7 +94,7 @@ impl fmt::Display for Joins {
 }
 
 /// Runs the trial.
-pub(super) async fn run(args: &JoinsArgs) -> Result<Joins, TrialError> {
+pub(crate) async fn run(args: &JoinsArgs) -> Result<Joins, TrialError> {
     let tasks = TaskTracker::new();
     let progress = Rc::new(Progress::default());
     let pace = Pace { rate: args.rate, payload: args.payload };

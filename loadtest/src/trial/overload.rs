@@ -17,12 +17,13 @@ use tokio::time::{interval, sleep};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
+use super::member::{SCRATCH, join, measure};
+use super::memory::peak_rss_mib;
 use super::peer::Peer;
-use super::stalled::{join, measure, peak_rss_mib};
-use super::{EVENT, ROOM, Target, TrialError};
-use crate::clock;
-use crate::server::Servers;
-use crate::stats::Latency;
+use super::{EVENT, Outcome, ROOM, Target, TrialError};
+use crate::monitor::server::Servers;
+use crate::util::clock;
+use crate::util::stats::Latency;
 
 /// Messages in flight per publisher while capacity is measured.
 const WINDOW: u64 = 400;
@@ -39,8 +40,6 @@ const TICK: Duration = Duration::from_millis(1);
 const AT_ONCE_MAX: u64 = 1_000;
 /// Interval of unsolicited pongs, sent by members that discard their input and so never see a ping.
 const PONG: Duration = Duration::from_secs(10);
-/// Size of the buffer for discarded input.
-const SCRATCH: usize = 64 * 1024;
 /// After the overload, the publish rate is the capacity divided by this.
 const RECOVERY_LOAD_DIVISOR: u64 = 10;
 /// The server has recovered after the first second with no refusals and a p99 latency of at most this.
@@ -95,10 +94,10 @@ pub(crate) struct Overload {
     recovered_s: Option<u64>,
 }
 
-impl Overload {
+impl Outcome for Overload {
     /// Whether the server refused the excess correctly, kept its clients, stayed within the memory limit and recovered
     /// in time.
-    pub(crate) fn passes(&self) -> bool {
+    fn passes(&self) -> bool {
         let too_much = self.refused > 0;
         let recovered = self.recovered_s.is_some_and(|seconds| seconds <= RECOVERY_MAX_S);
         too_much && self.strange == 0 && self.cut == 0 && self.peak_mib <= self.ceiling_mib && recovered
@@ -177,7 +176,7 @@ impl Shared {
 }
 
 /// Runs the trial.
-pub(super) async fn run(args: &OverloadArgs) -> Result<Overload, TrialError> {
+pub(crate) async fn run(args: &OverloadArgs) -> Result<Overload, TrialError> {
     let shared = Rc::new(Shared {
         pace: Cell::new(Pace::Window(WINDOW)),
         tally: Cell::default(),

@@ -12,9 +12,8 @@ use tokio::net::{TcpSocket, TcpStream};
 use tokio::time::timeout;
 
 use super::{READ_TIMEOUT, TrialError};
+use crate::client::{MASK, upgrade_request};
 
-/// A fixed mask is safe: masking protects proxies from browser scripts, and this client runs no scripts.
-const MASK: [u8; 4] = [0x5a, 0xc3, 0x3c, 0xa5];
 /// Number of characters of an unexpected packet to include in the error.
 const EXCERPT_CHARS: usize = 120;
 
@@ -45,10 +44,7 @@ impl Peer {
         let tcp = socket.connect(to).await?;
         tcp.set_nodelay(true)?;
         let mut peer = Peer { tcp, rest: BytesMut::new(), out: Vec::new() };
-        let request = format!(
-            "GET /socket.io/?EIO=4&transport=websocket HTTP/1.1\r\nHost: {to}\r\nConnection: Upgrade\r\n\
-             Upgrade: websocket\r\nSec-WebSocket-Version: 13\r\nSec-WebSocket-Key: bG9hZHRlc3Qta2V5LTAwMQ==\r\n\r\n"
-        );
+        let request = upgrade_request(&to.to_string(), "");
         peer.tcp.write_all(request.as_bytes()).await?;
         peer.upgraded().await?;
         peer.expect("0{", "an open packet").await?;
@@ -107,9 +103,7 @@ impl Peer {
                 }
             }
             match self.tcp.try_read_buf(&mut self.rest) {
-                Ok(0) => {
-                    return Err(TrialError::Unexpected { wanted: "an open connection", seen: "its end".to_owned() });
-                }
+                Ok(0) => return Err(TrialError::Closed),
                 Ok(_) => {}
                 Err(error) if error.kind() == std::io::ErrorKind::WouldBlock => return Ok(()),
                 Err(error) => return Err(error.into()),
@@ -126,9 +120,7 @@ impl Peer {
     pub(super) fn discard(&mut self, scratch: &mut [u8]) -> Result<(), TrialError> {
         loop {
             match self.tcp.try_read(scratch) {
-                Ok(0) => {
-                    return Err(TrialError::Unexpected { wanted: "an open connection", seen: "its end".to_owned() });
-                }
+                Ok(0) => return Err(TrialError::Closed),
                 Ok(_) => {}
                 Err(error) if error.kind() == std::io::ErrorKind::WouldBlock => return Ok(()),
                 Err(error) => return Err(error.into()),
@@ -167,7 +159,7 @@ impl Peer {
         let read =
             timeout(READ_TIMEOUT, self.tcp.read_buf(&mut self.rest)).await.map_err(|_| TrialError::Timeout)??;
         if read == 0 {
-            return Err(TrialError::Unexpected { wanted: "an open connection", seen: "its end".to_owned() });
+            return Err(TrialError::Closed);
         }
         Ok(())
     }

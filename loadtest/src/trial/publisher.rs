@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use super::peer::Peer;
 use super::{EVENT, ROOM, TrialError};
-use crate::clock;
+use crate::util::clock;
 
 /// Interval at which due messages are sent.
 const TICK: Duration = Duration::from_millis(1);

@@ -14,21 +14,20 @@ use serde::Serialize;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
+use super::member::{SCRATCH, join, measure};
+use super::memory::{kernel_bytes, peak_rss_mib, sample_peak_mib};
 use super::peer::Peer;
 use super::publisher::{self, Pace, Progress};
-use super::{EVENT, ROOM, Target, TrialError};
-use crate::clock;
-use crate::server::Servers;
-use crate::stats::{Latency, Summary};
+use super::{Outcome, Target, TrialError};
+use crate::monitor::server::Servers;
+use crate::util::stats::{Latency, Summary};
 
 /// Receive buffer size of a member that will stall; small, so that backpressure reaches the server quickly.
 const RECEIVE_BUFFER: u32 = 4_096;
-/// Interval at which members drain their sockets and memory is sampled.
+/// Interval at which members drain their sockets.
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
 const POLLS_PER_PONG: u32 = 10;
 const FINAL_POLLS: u32 = 10;
-/// Size of the buffer for discarded input.
-const SCRATCH: usize = 64 * 1024;
 /// Time between the last join and measuring.
 const SETTLE: Duration = Duration::from_secs(2);
 /// Maximum memory that the stalled members may cost in total.
@@ -90,9 +89,11 @@ impl Stalled {
     fn ratio(&self) -> f64 {
         self.stalled.p99_ms / self.reading.p99_ms
     }
+}
 
+impl Outcome for Stalled {
     /// Whether memory and latency stayed within their limits and no publish was refused.
-    pub(crate) fn passes(&self) -> bool {
+    fn passes(&self) -> bool {
         self.cost_mib() <= MEMORY_MAX_MIB && self.ratio() <= LATENCY_RATIO_MAX && self.refused == 0
     }
 }
@@ -130,7 +131,7 @@ struct Shared {
 }
 
 /// Runs the trial.
-pub(super) async fn run(args: &StalledArgs) -> Result<Stalled, TrialError> {
+pub(crate) async fn run(args: &StalledArgs) -> Result<Stalled, TrialError> {
     let state = Rc::new(Shared {
         progress: Progress::default(),
         latency: RefCell::new(Latency::new()),
@@ -144,7 +145,7 @@ pub(super) async fn run(args: &StalledArgs) -> Result<Stalled, TrialError> {
     for _ in 0..args.members {
         let (peer, state) =
             (join(Peer::connect_with(to, Some(RECEIVE_BUFFER), &args.auth).await?.0).await?, state.clone());
-        members.push(tracker.spawn_local(async move { member(peer, &state).await }));
+        members.push(tracker.spawn_local(async move { stall(peer, &state).await }));
     }
     for _ in 0..args.others {
         let (peer, state) = (join(Peer::connect(to).await?).await?, state.clone());
@@ -178,44 +179,9 @@ pub(super) async fn run(args: &StalledArgs) -> Result<Stalled, TrialError> {
     Ok(Stalled { members, kept, reading, stalled, before_mib, peak_mib, kernel_mib, refused })
 }
 
-/// The server's peak resident memory over the next `time`, in MiB.
-pub(super) async fn peak_rss_mib(server: &Servers, time: Duration) -> Result<f64, TrialError> {
-    sample_peak_mib(time, || Ok(server.usage()?.unwrap_or_default().rss_bytes)).await
-}
-
-/// Kernel memory of all TCP sockets. It is not part of any process's resident memory, but counts towards container
-/// limits.
-fn kernel_bytes() -> std::io::Result<u64> {
-    let text = std::fs::read_to_string("/proc/net/sockstat")?;
-    let pages = text.lines().find_map(|line| line.strip_prefix("TCP:")?.split_once(" mem ")?.1.parse::<u64>().ok());
-    Ok(pages.ok_or_else(|| std::io::Error::other("/proc/net/sockstat does not list TCP memory"))? * procfs::page_size())
-}
-
-async fn sample_peak_mib(time: Duration, bytes: impl Fn() -> Result<u64, TrialError>) -> Result<f64, TrialError> {
-    let end = tokio::time::Instant::now() + time;
-    let mut most = 0.0_f64;
-    while tokio::time::Instant::now() < end {
-        most = most.max(bytes()? as f64 / f64::from(1 << 20));
-        tokio::time::sleep(POLL_INTERVAL).await;
-    }
-    Ok(most)
-}
-
-/// Joins the trial's room and waits for the ack.
-pub(super) async fn join(mut peer: Peer) -> Result<Peer, TrialError> {
-    peer.send(&format!(r#"420["room:join",{{"room":"{ROOM}"}}]"#)).await?;
-    loop {
-        // Messages may arrive before the ack, because publishing may have started.
-        let packet = peer.packet().await?;
-        if packet.starts_with("430[") {
-            return Ok(peer);
-        }
-    }
-}
-
 /// Runs a member that discards its input until the stall begins, then reads nothing, and finally checks whether it is
 /// still connected. It never sees pings, so it sends unsolicited pongs, which are harmless.
-async fn member(mut peer: Peer, state: &Shared) -> Result<(), TrialError> {
+async fn stall(mut peer: Peer, state: &Shared) -> Result<(), TrialError> {
     let mut polls = 0_u32;
     while !state.done.is_cancelled() {
         if !state.stalled.get() {
@@ -233,22 +199,4 @@ async fn member(mut peer: Peer, state: &Shared) -> Result<(), TrialError> {
         peer.discard(&mut state.scratch.borrow_mut())?;
     }
     Ok(())
-}
-
-/// Records the latency of every message until the token is cancelled.
-pub(super) async fn measure(
-    mut peer: Peer,
-    latency: &RefCell<Latency>,
-    done: &CancellationToken,
-) -> Result<(), TrialError> {
-    let start = format!(r#"42["{EVENT}","#);
-    loop {
-        let packet = tokio::select! {
-            () = done.cancelled() => return Ok(()),
-            packet = peer.packet() => packet?,
-        };
-        if let Some((_, due)) = packet.strip_prefix(&start).and_then(publisher::parse_args) {
-            latency.borrow_mut().record_ns(clock::now_ns().saturating_sub(due));
-        }
-    }
 }

@@ -9,10 +9,10 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 
 use super::peer::Peer;
-use super::{EVENT, Target, TrialError};
-use crate::clock;
-use crate::server::Servers;
-use crate::stats::{Latency, Summary};
+use super::{EVENT, Outcome, Target, TrialError};
+use crate::monitor::server::Servers;
+use crate::util::clock;
+use crate::util::stats::{Latency, Summary};
 
 /// Maximum memory per disconnected session.
 const EACH_MAX_KIB: f64 = 8.0;
@@ -52,9 +52,9 @@ pub(crate) struct Waiting {
     returned: Summary,
 }
 
-impl Waiting {
+impl Outcome for Waiting {
     /// Whether every session was recovered and the memory per session stayed within the limit.
-    pub(crate) fn passes(&self) -> bool {
+    fn passes(&self) -> bool {
         self.back == self.sessions && self.kib_each <= EACH_MAX_KIB
     }
 }
@@ -82,7 +82,7 @@ struct ConnectReply {
 }
 
 /// Runs the trial.
-pub(super) async fn run(args: &WaitingArgs) -> Result<Waiting, TrialError> {
+pub(crate) async fn run(args: &WaitingArgs) -> Result<Waiting, TrialError> {
     let server = Servers::new(vec![args.server_pid], Vec::new());
     join_and_disconnect(args, 0..args.at_once).await?;
     let before_mib = memory(&server).await?;

@@ -5,7 +5,7 @@ use std::io;
 use rustix::event::{PollFd, PollFlags, poll};
 use rustix::io::Errno;
 
-use crate::wire::{WorkerCommand, WorkerEvent};
+use super::messages::{WorkerCommand, WorkerEvent};
 
 /// Maximum length of a command line. A `Settle` for ten thousand publishers with refusals is far smaller.
 const COMMAND_BYTES_MAX: usize = 256 << 20;

@@ -5,15 +5,19 @@
 //! - The state machines (`Ramp`, `Churn`, `Publishing`, `Receiving`, `Client`) have no clock and do no I/O. `clients`
 //!   creates the peers, `traffic` moves bytes, and `timers` runs timed work.
 
-mod cast;
-mod chores;
-mod growth;
+mod churn;
+mod clients;
 mod link;
+mod marker;
+pub(crate) mod messages;
 mod peer;
 mod publishing;
+mod ramp;
 mod receiving;
+pub(crate) mod remote;
+mod timers;
+mod tracker;
 mod traffic;
-mod turnover;
 
 use std::collections::BTreeMap;
 use std::io;
@@ -24,16 +28,17 @@ use std::rc::Rc;
 use anyhow::Context as _;
 use rustix::event::epoll;
 
-use self::growth::Ramp;
+use self::churn::Churn;
 use self::link::CommandReader;
+use self::messages::{Phase, PublisherTotals, Spec, WorkerCommand, WorkerEvent};
 use self::peer::{Peer, State};
 use self::publishing::Publishing;
+use self::ramp::Ramp;
 use self::receiving::Receiving;
-use self::turnover::Churn;
 use crate::client::{Ack, PublishTemplate, Script};
-use crate::clock;
-use crate::rooms::Rooms;
-use crate::wire::{Pace, Phase, PublisherTotals, Spec, WorkerCommand, WorkerEvent};
+use crate::scenario::plan::Pace;
+use crate::scenario::rooms::Rooms;
+use crate::util::clock;
 
 /// Socket events taken from the kernel at a time.
 const EVENTS_MAX: usize = 1024;
@@ -253,7 +258,7 @@ impl Worker {
 mod tests {
     use super::*;
     use crate::client::Dialect;
-    use crate::habits::{Reconnect, TransportMix};
+    use crate::scenario::behavior::{Reconnect, TransportMix};
 
     /// A spec with one worker, one target, one room and one publisher.
     pub(super) fn spec() -> Spec {

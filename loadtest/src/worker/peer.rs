@@ -12,9 +12,9 @@ use rustix::event::epoll;
 use socket2::{Domain, Protocol, Socket, Type};
 
 use super::receiving::Placement;
+use super::tracker::Tracker;
 use crate::client::{Channel, Client, ClientError, Event, RecoveryState, Script, Transport};
-use crate::clock;
-use crate::tracker::Tracker;
+use crate::util::clock;
 
 /// The lifecycle of a connection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -9,9 +9,11 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
+use super::messages::{Phase, PublishResult, PublisherTotals, Spec};
 use crate::client::Ack;
-use crate::stats::Latency;
-use crate::wire::{Pace, Phase, PublishResult, PublisherTotals, Spec};
+use crate::scenario::plan::Pace;
+use crate::util::clock::seconds_to_ns;
+use crate::util::stats::Latency;
 
 /// How long a closed loop waits for a message before abandoning it.
 const STALL_NS: u64 = 2_000_000_000;
@@ -292,7 +294,7 @@ impl Publishing {
         let own = self.own_publishers.len() as u64;
         let index = usize::try_from(self.due.checked_rem(own)?).ok()?;
         let message = self.due / own * u64::from(self.publishers) + u64::from(self.own_publishers[index].publisher);
-        Some((index, self.start_ns.saturating_add(nanoseconds(message as f64 / per_second))))
+        Some((index, self.start_ns.saturating_add(seconds_to_ns(message as f64 / per_second))))
     }
 
     /// If message `seq` is done, lets its publisher send the next one.
@@ -357,12 +359,6 @@ impl InFlight {
     fn is_done(&self) -> bool {
         !self.awaits_ack && self.awaited == 0
     }
-}
-
-/// Converts seconds to nanoseconds. A float holds them exactly up to 2^53 (104 days), far beyond any schedule.
-#[expect(clippy::cast_possible_truncation, clippy::cast_sign_loss, reason = "positive and far below 2^63")]
-fn nanoseconds(seconds: f64) -> u64 {
-    (seconds * 1e9) as u64
 }
 
 #[cfg(test)]

@@ -7,10 +7,10 @@ use std::collections::BTreeMap;
 
 use memchr::memmem;
 
-use crate::marker::{Finder, Marker};
-use crate::stats::Latency;
-use crate::tracker::{Receipt, Tracker};
-use crate::wire::{ChurnStats, PublisherTotals, ReceiveResult, SlowReaders, Spec};
+use super::marker::{Finder, Marker};
+use super::messages::{ChurnStats, PublisherTotals, ReceiveResult, SlowReaders, Spec};
+use super::tracker::{Receipt, Tracker};
+use crate::util::stats::Latency;
 
 /// Maximum number of messages per publisher whose slowest delivery is recorded.
 const SLOWEST_MAX: u32 = 1_000_000;

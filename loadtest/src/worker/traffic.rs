@@ -2,12 +2,12 @@
 
 use rustix::event::epoll::EventFlags;
 
+use super::marker::Marker;
 use super::peer::{ReadMode, Reason, State};
 use super::publishing::Publication;
 use super::{Outcome, Worker};
 use crate::client::{Channel, ClientError, Event};
-use crate::clock;
-use crate::marker::Marker;
+use crate::util::clock;
 
 impl Worker {
     /// Handles an epoll event for one of a peer's sockets.

@@ -1,8 +1,8 @@
 //! Tests how received messages are classified and timed.
 
 use super::*;
+use crate::worker::churn::Churn;
 use crate::worker::tests::spec;
-use crate::worker::turnover::Churn;
 
 const RUN: u32 = 9;
 const PLACEMENT: Placement = Placement { room: 0, target: 0, slow: false };

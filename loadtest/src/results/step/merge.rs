@@ -1,0 +1,69 @@
+//! Merges the workers' latency distributions, order hashes and refusal counts.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use super::RampTotals;
+use crate::util::stats::Latency;
+use crate::worker::messages::{PublishResult, ReceiveResult};
+
+/// Every distribution of a step by its name.
+pub(super) fn series(
+    arrival: &RampTotals,
+    published: &[&PublishResult],
+    settled: &[&ReceiveResult],
+) -> BTreeMap<&'static str, Latency> {
+    let mut series: BTreeMap<&'static str, Latency> = BTreeMap::new();
+    let mut merge = |name, latency: &Latency| series.entry(name).or_insert_with(Latency::new).merge(latency);
+    for one in settled {
+        merge("deliver", &one.local);
+        merge("deliver", &one.remote);
+        merge("local", &one.local);
+        merge("remote", &one.remote);
+    }
+    for one in published {
+        merge("publish", &one.publish);
+        merge("slip", &one.slip);
+    }
+    arrival.connect.iter().for_each(|latency| merge("connect", latency));
+    arrival.join.iter().for_each(|latency| merge("join", latency));
+    for one in settled {
+        merge("connect", &one.moves.connect);
+        merge("join", &one.moves.join);
+        merge("reconnect", &one.moves.reconnect);
+    }
+    merge("last", &last(settled));
+    series
+}
+
+/// The distribution of each message's latency to its slowest member across all workers.
+fn last(settled: &[&ReceiveResult]) -> Latency {
+    let mut slowest: BTreeMap<u16, Vec<u32>> = BTreeMap::new();
+    for (publisher, messages) in settled.iter().flat_map(|one| &one.slowest) {
+        let all = slowest.entry(*publisher).or_default();
+        all.resize(all.len().max(messages.len()), 0);
+        all.iter_mut().zip(messages).for_each(|(all, one)| *all = (*all).max(*one));
+    }
+    let mut latency = Latency::new();
+    // Zero marks a message that no member received.
+    let received = slowest.values().flatten().filter(|microseconds| **microseconds > 0);
+    received.for_each(|microseconds| latency.record_ns(u64::from(*microseconds) * 1000));
+    latency
+}
+
+/// The highest number of distinct order hashes in any room.
+pub(super) fn orders(settled: &[&ReceiveResult]) -> u64 {
+    let mut rooms: BTreeMap<u32, BTreeSet<u64>> = BTreeMap::new();
+    for (room, orders) in settled.iter().flat_map(|one| &one.orders) {
+        rooms.entry(*room).or_default().extend(orders.keys());
+    }
+    rooms.values().map(|orders| orders.len() as u64).max().unwrap_or(0)
+}
+
+/// The number of refused publishes by error code.
+pub(super) fn refusals(published: &[&PublishResult]) -> BTreeMap<String, u64> {
+    let mut codes = BTreeMap::new();
+    for (code, times) in published.iter().flat_map(|one| &one.codes) {
+        *codes.entry(code.clone()).or_default() += times;
+    }
+    codes
+}

@@ -1,0 +1,55 @@
+//! Errors in the arguments or scenario of a run.
+
+use std::net::SocketAddr;
+
+use crate::scenario::ScenarioError;
+
+/// Invalid arguments or scenario.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum UsageError {
+    /// The scenario cannot be loaded.
+    #[error(transparent)]
+    Scenario(#[from] ScenarioError),
+    /// Not `http://host:port`.
+    #[error("`{0}` is not a URL like http://127.0.0.1:3000")]
+    Url(String),
+    /// `https://` or `wss://`.
+    #[error("`{0}` needs TLS, which loadtest does not support; use the server's http:// address, behind any TLS proxy")]
+    Tls(String),
+    /// A name that does not resolve.
+    #[error("cannot resolve `{0}`")]
+    Resolve(String),
+    /// A non-loopback target without `--allow-remote`.
+    #[error("{0} is not a loopback address; add --allow-remote if you are allowed to load-test it")]
+    Remote(SocketAddr),
+    /// An invalid value or combination of values.
+    #[error("{0}")]
+    Invalid(&'static str),
+    /// The connections exceed the open-file limit.
+    #[error("{members} members do not fit in {procs} process(es) of {limit} open files each; use --procs {needed}")]
+    Descriptors {
+        /// Members at the peak.
+        members: u32,
+        /// The value of `--procs`.
+        procs: u32,
+        /// Hard limit of open files.
+        limit: u64,
+        /// Processes needed.
+        needed: u32,
+    },
+    /// The connections exceed the available local ports.
+    #[error(
+        "{members} members exceed the {ports} that the local ports of one source address allow; use {needed} \
+         addresses, such as --source-ips 127.0.0.2-127.0.0.{last}"
+    )]
+    Ports {
+        /// Members at the peak.
+        members: u32,
+        /// Members that one address has ports for.
+        ports: u32,
+        /// Addresses needed.
+        needed: u32,
+        /// Final octet of the last suggested address.
+        last: u32,
+    },
+}

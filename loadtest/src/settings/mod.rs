@@ -1,0 +1,244 @@
+//! The settings of a run: its arguments and scenario, merged and validated against this machine's limits.
+//!
+//! Invalid settings are rejected with exit code 2 before any connection is opened.
+
+pub(crate) mod args;
+mod error;
+mod limits;
+
+use std::net::{IpAddr, SocketAddr, ToSocketAddrs as _};
+use std::path::PathBuf;
+use std::time::Duration;
+
+use schemars::JsonSchema;
+use serde::Serialize;
+
+use self::args::RunArgs;
+use self::error::UsageError;
+use self::limits::{check_ports, local_ports, process_count};
+use crate::client::Dialect;
+use crate::scenario::Load;
+use crate::scenario::behavior::{Reconnect, Slow, Storm, TransportMix};
+use crate::scenario::expect::{self, Expectation};
+use crate::scenario::plan::{Pace, Plan};
+
+/// Maximum number of publishers. Every index fits the payload marker, and the connections fit beside the members.
+const PUBLISHERS_MAX: u16 = 10_000;
+const MEMBERS: u32 = 1000;
+const ARRIVALS: u32 = 1000;
+const DURATION: Duration = Duration::from_secs(30);
+const RATE: f64 = 10.0;
+const PAYLOAD: usize = 128;
+const ROOM: &str = "loadtest";
+
+/// The validated parameters of a run.
+#[derive(Clone, Debug, Serialize, JsonSchema)]
+pub(crate) struct Settings {
+    /// The preset name or scenario file.
+    pub(crate) preset: String,
+    #[schemars(with = "Vec<String>")]
+    pub(crate) targets: Vec<SocketAddr>,
+    #[serde(serialize_with = "as_text")]
+    #[schemars(with = "String")]
+    pub(crate) plan: Plan,
+    /// Whether the run stops at the first measurement that fails.
+    pub(crate) stops_at_failure: bool,
+    pub(crate) pace: Pace,
+    pub(crate) publishers: u16,
+    pub(crate) payload: usize,
+    pub(crate) binary: bool,
+    pub(crate) msgpack: bool,
+    pub(crate) procs: u32,
+    /// Addresses of remote workers. If there are any, no local worker is started.
+    #[schemars(with = "Vec<String>")]
+    pub(crate) workers: Vec<SocketAddr>,
+    #[serde(skip)]
+    pub(crate) worker_key_file: Option<PathBuf>,
+    #[schemars(with = "Vec<String>")]
+    pub(crate) sources: Vec<IpAddr>,
+    #[serde(serialize_with = "as_text")]
+    #[schemars(with = "String")]
+    pub(crate) transport: TransportMix,
+    #[serde(serialize_with = "as_text")]
+    #[schemars(with = "String")]
+    pub(crate) dialect: Dialect,
+    pub(crate) namespace: String,
+    /// The clients' auth payload. Omitted from reports because it may contain a secret.
+    #[serde(skip)]
+    pub(crate) auth: String,
+    pub(crate) room: String,
+    pub(crate) rooms: u32,
+    pub(crate) zipf: f64,
+    pub(crate) history: u32,
+    pub(crate) presence: bool,
+    #[serde(serialize_with = "as_optional_text")]
+    #[schemars(with = "Option<String>")]
+    pub(crate) slow: Option<Slow>,
+    /// Seconds that a member stays on average.
+    pub(crate) churn_s: Option<f64>,
+    #[serde(serialize_with = "as_optional_text")]
+    #[schemars(with = "Option<String>")]
+    pub(crate) storm: Option<Storm>,
+    #[schemars(with = "String")]
+    pub(crate) reconnect: Reconnect,
+    #[serde(serialize_with = "as_texts")]
+    #[schemars(with = "Vec<String>")]
+    pub(crate) expectations: Vec<Expectation>,
+    pub(crate) server_pids: Vec<i32>,
+    #[schemars(with = "Vec<String>")]
+    pub(crate) admins: Vec<SocketAddr>,
+    #[serde(skip)]
+    pub(crate) marks: Option<PathBuf>,
+}
+
+impl RunArgs {
+    /// Merges the arguments with their scenario and validates the result. `open_files` is the per-process limit.
+    ///
+    /// # Errors
+    /// The error names the option or scenario key to change.
+    pub(crate) fn check(self, open_files: u64) -> Result<Settings, UsageError> {
+        let base = Load::read(&self.scenario)?;
+        if base.plan.is_some() && (self.load.members.is_some() || self.load.duration.is_some()) {
+            return Err(UsageError::Invalid("this scenario has a plan; use --plan instead of --members or --duration"));
+        }
+        let load = self.load.over(base);
+        let rooms = load.rooms.unwrap_or(1);
+        let publishers = load.publishers.unwrap_or(u16::try_from(rooms).unwrap_or(u16::MAX));
+        check_numbers(&load, rooms, publishers, self.procs)?;
+        let all = |urls: &[String]| urls.iter().map(|url| resolve(url)).collect::<Result<Vec<_>, _>>();
+        let (targets, admins) = (all(&self.targets)?.concat(), all(&self.admins)?.concat());
+        if let Some(remote) = targets.iter().find(|target| !self.allow_remote && !target.ip().is_loopback()) {
+            return Err(UsageError::Remote(*remote));
+        }
+        let stops_at_failure = load.members.as_ref().is_some_and(|steps| steps.members.len() > 1);
+        if let Some(steps) = load.members.as_ref().filter(|steps| steps.ambiguous) {
+            eprintln!(
+                "warning: members `{steps}` is read as two steps; write one number without a comma, \
+                 or two with a space after it"
+            );
+        }
+        let plan = plan(&load);
+        let (sources, transport) =
+            (self.source_ips.map(|it| it.0).unwrap_or_default(), load.transport.unwrap_or_default());
+        check_ports(plan.peak(), transport.sockets(), targets.len(), sources.len(), local_ports())?;
+        let requested = u32::try_from(self.workers.len()).ok().filter(|workers| *workers > 0).or(self.procs);
+        let procs = process_count(plan.peak(), publishers, transport.sockets(), open_files, requested)?;
+        let dialect = load.dialect.unwrap_or(Dialect::Room);
+        Ok(Settings {
+            preset: self.scenario,
+            targets,
+            plan,
+            stops_at_failure,
+            pace: match load.outstanding {
+                Some(outstanding) => Pace::Closed { outstanding },
+                None => Pace::Open { per_second: load.rate.unwrap_or(RATE) },
+            },
+            publishers,
+            payload: load.payload.unwrap_or(PAYLOAD),
+            binary: load.binary.unwrap_or(false),
+            msgpack: load.msgpack.unwrap_or(false),
+            procs,
+            workers: self.workers,
+            worker_key_file: self.worker_key_file,
+            sources,
+            transport,
+            expectations: expect::with_implied(&dialect, load.expect),
+            dialect,
+            namespace: load.namespace.unwrap_or_else(|| "/".to_owned()),
+            auth: load.auth.map(|auth| auth.0).unwrap_or_default(),
+            room: load.room.unwrap_or_else(|| ROOM.to_owned()),
+            rooms,
+            zipf: load.zipf.unwrap_or(0.0),
+            history: load.history.unwrap_or(0),
+            presence: load.presence.unwrap_or(false),
+            slow: load.slow,
+            churn_s: load.churn.map(|stay| stay.as_secs_f64()),
+            storm: load.storm,
+            reconnect: load.reconnect.unwrap_or_default(),
+            server_pids: self.server_pids,
+            admins,
+            marks: self.marks,
+        })
+    }
+}
+
+/// The explicit plan, or a stepped plan built from `members`, `arrivals` and `duration`.
+fn plan(load: &Load) -> Plan {
+    if let Some(plan) = &load.plan {
+        return plan.clone();
+    }
+    let members = load.members.as_ref().map_or(&[MEMBERS][..], |steps| &steps.members);
+    Plan::stairs(members, load.arrivals.unwrap_or(ARRIVALS), load.duration.unwrap_or(DURATION))
+}
+
+fn check_numbers(load: &Load, rooms: u32, publishers: u16, procs: Option<u32>) -> Result<(), UsageError> {
+    let namespace = load.namespace.as_deref().unwrap_or("/");
+    let message = if rooms == 0 || load.arrivals == Some(0) {
+        "rooms and arrivals must be at least 1"
+    } else if !load.rate.is_none_or(|rate| rate >= 0.0 && rate.is_finite()) {
+        "the rate must not be below 0"
+    } else if publishers == 0 || load.outstanding == Some(0) || procs == Some(0) {
+        "publishers, outstanding and procs must be at least 1"
+    } else if publishers > PUBLISHERS_MAX || rooms > u32::from(PUBLISHERS_MAX) {
+        "at most 10000 publishers and rooms"
+    } else if !load.zipf.is_none_or(|exponent| (0.0..=10.0).contains(&exponent)) {
+        "zipf must be from 0 to 10"
+    } else if load.churn.is_some_and(|stay| stay.is_zero()) {
+        "churn must be longer than 0"
+    } else if !namespace.starts_with('/') || namespace.contains([',', '?']) {
+        "a namespace must begin with / and contain neither comma nor question mark"
+    } else if load.dialect == Some(Dialect::Nats) && (load.transport.is_some() || load.auth.is_some()) {
+        "the nats dialect supports neither --transport nor --auth"
+    } else if load.dialect == Some(Dialect::Nats) && load.msgpack == Some(true) {
+        "the nats dialect does not support --msgpack"
+    } else {
+        return Ok(());
+    };
+    Err(UsageError::Invalid(message))
+}
+
+#[expect(clippy::disallowed_methods, reason = "the load generator runs on machines that have a C library")]
+fn resolve(url: &str) -> Result<Vec<SocketAddr>, UsageError> {
+    let lowercase = url.trim().to_ascii_lowercase();
+    if lowercase.starts_with("https://") || lowercase.starts_with("wss://") {
+        return Err(UsageError::Tls(url.to_owned()));
+    }
+    let rest = lowercase.strip_prefix("http://").ok_or_else(|| UsageError::Url(url.to_owned()))?;
+    let address = rest.trim_end_matches('/');
+    if address.contains('/') || !address.contains(':') {
+        return Err(UsageError::Url(url.to_owned()));
+    }
+    let servers = address.to_socket_addrs().map(|addresses| servers(addresses.collect())).unwrap_or_default();
+    if servers.is_empty() { Err(UsageError::Resolve(address.to_owned())) } else { Ok(servers) }
+}
+
+/// Sorts and deduplicates the addresses of a host name, so that each server appears once (a headless service has one
+/// address per pod). Only the first address family is kept: the other one lists the same servers again.
+fn servers(mut addresses: Vec<SocketAddr>) -> Vec<SocketAddr> {
+    let family = addresses.first().map(SocketAddr::is_ipv4);
+    addresses.retain(|address| Some(address.is_ipv4()) == family);
+    addresses.sort();
+    addresses.dedup();
+    addresses
+}
+
+fn as_text<T: std::fmt::Display, S: serde::Serializer>(value: &T, serializer: S) -> Result<S::Ok, S::Error> {
+    serializer.collect_str(value)
+}
+
+fn as_optional_text<T: std::fmt::Display, S: serde::Serializer>(
+    value: &Option<T>,
+    serializer: S,
+) -> Result<S::Ok, S::Error> {
+    match value {
+        Some(value) => serializer.collect_str(value),
+        None => serializer.serialize_none(),
+    }
+}
+
+fn as_texts<T: std::fmt::Display, S: serde::Serializer>(values: &[T], serializer: S) -> Result<S::Ok, S::Error> {
+    serializer.collect_seq(values.iter().map(ToString::to_string))
+}
+
+#[cfg(test)]
+pub(crate) mod tests;

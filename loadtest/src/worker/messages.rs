@@ -1,0 +1,313 @@
+//! Messages between the coordinator and its workers: one JSON value per line, over the worker's stdin and stdout.
+//!
+//! The coordinator sends `Setup` once, `Grow` for every ramp, and `Begin`, `Go` and `Settle` for every hold. It sends
+//! `Go` only after all workers have replied `Armed`, so no message can reach a member that has not reset its counters.
+//! A worker exits when its stdin closes.
+
+use std::collections::BTreeMap;
+use std::net::{IpAddr, SocketAddr};
+
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+use crate::client::Dialect;
+use crate::scenario::behavior::{Reconnect, Slow, Storm, TransportMix};
+use crate::scenario::plan::Pace;
+use crate::util::stats::Latency;
+
+/// A message from the coordinator to a worker.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub(crate) enum WorkerCommand {
+    /// Requests the worker's clock reading. Only valid before `Setup`.
+    Clock,
+    /// Configures the worker. Sent once, before any ramp.
+    Setup(Box<Spec>),
+    /// Starts a ramp to a total of `members` members.
+    Grow {
+        /// Members in the whole test; each worker knows its share.
+        members: u32,
+        /// The duration of the ramp.
+        over_ns: u64,
+    },
+    /// Resets the counters and prepares a new phase.
+    Begin(Phase),
+    /// Publish from `start_ns` on.
+    Go {
+        /// The scheduled time of the first message ([`crate::util::clock::now_ns`]).
+        start_ns: u64,
+    },
+    /// Stop publishing now.
+    Halt,
+    /// Publishing has ended: wait for remaining deliveries, then compare them with what each publisher sent.
+    Settle(Vec<PublisherTotals>),
+}
+
+/// A message from a worker to the coordinator.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub(crate) enum WorkerEvent {
+    /// The reply to `Clock`.
+    Clock {
+        /// [`crate::util::clock::now_ns`] of the worker.
+        at_ns: u64,
+    },
+    /// The reply to `Grow`, once every client has joined, left or given up.
+    Grown(Box<RampResult>),
+    /// The reply to `Begin`.
+    Armed,
+    /// A progress report, sent once per second.
+    Tick(Box<Tick>),
+    /// Publishing has ended, and every ack has arrived or timed out.
+    Published(Box<PublishResult>),
+    /// The reply to `Settle`.
+    Settled(Box<ReceiveResult>),
+    /// The worker failed and is exiting.
+    Fatal(String),
+}
+
+/// Everything a worker needs to know about the test.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub(crate) struct Spec {
+    /// This worker's number.
+    pub(crate) worker: u32,
+    /// The offset to add to this worker's clock to get the coordinator's; 0 on the same machine.
+    pub(crate) clock_offset_ns: i64,
+    /// How many workers there are. Member and publisher `i` belong to worker `i % workers`.
+    pub(crate) workers: u32,
+    /// Resolved server addresses. Member and publisher `i` connect to target `i % targets`.
+    pub(crate) targets: Vec<SocketAddr>,
+    /// Local addresses to connect from, round-robin; if empty, the kernel chooses.
+    pub(crate) sources: Vec<IpAddr>,
+    /// The events used to join and publish.
+    pub(crate) dialect: Dialect,
+    /// The members' transports.
+    pub(crate) transport: TransportMix,
+    /// The namespace: `/` or `/name`.
+    pub(crate) namespace: String,
+    /// The clients' auth payload as JSON; may be empty.
+    pub(crate) auth: String,
+    /// Room name, followed by a number when there are several.
+    pub(crate) room: String,
+    /// How many rooms. Publisher `i` publishes to room `i % rooms`.
+    pub(crate) rooms: u32,
+    /// Zipf exponent of the room sizes; 0 gives equal sizes.
+    pub(crate) zipf: f64,
+    /// Publishers across all workers. Each has its own connection and joins no room.
+    pub(crate) publishers: u16,
+    /// Size of every payload in bytes.
+    pub(crate) payload: usize,
+    /// Whether payloads are sent as binary attachments.
+    pub(crate) binary: bool,
+    /// Whether clients use the msgpack parser.
+    pub(crate) msgpack: bool,
+    /// The number of history items that a member requests when it joins.
+    pub(crate) history: u32,
+    /// Whether members join with presence.
+    pub(crate) presence: bool,
+    /// The share and read rate of slow readers.
+    pub(crate) slow: Option<Slow>,
+    /// Seconds that a member stays on average while messages are published.
+    pub(crate) churn_s: Option<f64>,
+    /// The disconnect storm in each phase.
+    pub(crate) storm: Option<Storm>,
+    /// How clients reconnect.
+    pub(crate) reconnect: Reconnect,
+}
+
+impl Spec {
+    /// The target of member or publisher `index`.
+    pub(crate) fn target(&self, index: u32) -> usize {
+        index as usize % self.targets.len().max(1)
+    }
+
+    /// The position of member `index` among its target's members. Consecutive members use different targets, so every
+    /// room has members on every target.
+    pub(crate) fn rank_on_target(&self, index: u32) -> u32 {
+        index / u32::try_from(self.targets.len()).unwrap_or(1).max(1)
+    }
+
+    /// The room of publisher `index`.
+    pub(crate) fn room_of_publisher(&self, index: u16) -> u32 {
+        u32::from(index) % self.rooms.max(1)
+    }
+
+    /// The position of publisher `index` among its room's publishers.
+    pub(crate) fn rank_in_room(&self, index: u16) -> usize {
+        usize::from(index) / self.rooms.max(1) as usize
+    }
+
+    /// How many publishers a room has at most.
+    pub(crate) fn publishers_per_room(&self) -> usize {
+        usize::from(self.publishers).div_ceil(self.rooms.max(1) as usize)
+    }
+
+    /// The name of room `index`.
+    pub(crate) fn room_name(&self, index: u32) -> String {
+        if self.rooms <= 1 { self.room.clone() } else { format!("{}-{index}", self.room) }
+    }
+
+    /// How many of the first `total` members or publishers belong to this worker.
+    pub(crate) fn share(&self, total: u32) -> u32 {
+        (total + self.workers - 1 - self.worker) / self.workers
+    }
+}
+
+/// One measurement: a hold of the plan.
+#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
+pub(crate) struct Phase {
+    /// The phase's id, which every payload carries.
+    pub(crate) run: u32,
+    /// The publish rate or closed-loop window.
+    pub(crate) pace: Pace,
+    /// How long to publish.
+    pub(crate) duration_ns: u64,
+}
+
+/// One worker's results of a ramp.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub(crate) struct RampResult {
+    /// Members of this worker that are joined now.
+    pub(crate) joined: u32,
+    /// Members and publishers that gave up.
+    pub(crate) failed: u32,
+    /// Connection attempts that were repeated.
+    pub(crate) retries: u64,
+    /// Join requests that were resent because no ack arrived.
+    pub(crate) joins_resent: u64,
+    /// Failed connection attempts by reason.
+    pub(crate) reasons: BTreeMap<String, u64>,
+    /// Start of the TCP connection to the Socket.IO CONNECT reply.
+    pub(crate) connect: Latency,
+    /// Join request to its ack.
+    pub(crate) join: Latency,
+    /// The fewest and most history items in a join ack.
+    pub(crate) history: Option<(u32, u32)>,
+}
+
+/// A worker's progress report: totals, and latencies since the previous tick.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub(crate) struct Tick {
+    /// When the worker created the tick, so that rates do not depend on when it is received.
+    pub(crate) at_ns: u64,
+    /// Members joined now.
+    pub(crate) joined: u32,
+    /// Messages published in this phase.
+    pub(crate) published: u64,
+    /// Messages received for the first time in this phase.
+    pub(crate) delivered: u64,
+    /// Unexpected disconnects since the run began.
+    pub(crate) disconnects: u64,
+    /// Duplicates in this phase.
+    pub(crate) duplicated: u64,
+    /// Out-of-order deliveries in this phase.
+    pub(crate) reordered: u64,
+    /// Intended send time to arrival, since the last tick.
+    pub(crate) deliver: Latency,
+}
+
+/// The messages that one publisher sent in a phase.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub(crate) struct PublisherTotals {
+    /// The publisher's index across all workers.
+    pub(crate) publisher: u16,
+    /// Messages sent, numbered from 0.
+    pub(crate) sent: u32,
+    /// Sequence numbers that were refused or never acked, ascending. Members are not expected to receive them.
+    pub(crate) refused: Vec<u32>,
+}
+
+/// One worker's publishing results for a phase.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub(crate) struct PublishResult {
+    /// One per publisher of this worker.
+    pub(crate) accounts: Vec<PublisherTotals>,
+    /// Intended to actual send time.
+    pub(crate) slip: Latency,
+    /// Intended send time to the publish ack.
+    pub(crate) publish: Latency,
+    /// Messages that were never acked.
+    pub(crate) unanswered: u64,
+    /// Acks whose offset did not increase within an epoch.
+    pub(crate) offsets_back: u64,
+    /// Acks whose epoch differed from that of the previous ack.
+    pub(crate) epochs_changed: u64,
+    /// Messages that a closed loop stopped waiting for after a timeout.
+    pub(crate) stalls: u64,
+    /// Refusals by their code.
+    pub(crate) codes: BTreeMap<String, u64>,
+    /// Processor time of this worker while it published.
+    pub(crate) cpu_ns: u64,
+    /// Time spent publishing and waiting for acks.
+    pub(crate) window_ns: u64,
+    /// Messages received for the first time while it published.
+    pub(crate) delivered: u64,
+}
+
+/// Churn and reconnects during a phase.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub(crate) struct ChurnStats {
+    /// Members that left through churn; each was replaced.
+    pub(crate) left: u64,
+    /// Connections dropped by the disconnect storm.
+    pub(crate) struck: u64,
+    /// Members that were back in their room after losing their connection.
+    pub(crate) returned: u64,
+    /// Returned members whose session was recovered, and which must therefore receive missed messages.
+    pub(crate) recovered: u64,
+    /// Failed connection attempts.
+    pub(crate) failed: u64,
+    /// Start of the TCP connection to the Socket.IO CONNECT reply, for replacements and reconnects.
+    pub(crate) connect: Latency,
+    /// Join request to its ack, for replacements and reconnects.
+    pub(crate) join: Latency,
+    /// Connection loss until the member is back in its room.
+    pub(crate) reconnect: Latency,
+}
+
+/// Results for the members that read slowly.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
+pub(crate) struct SlowReaders {
+    /// The number of slow readers.
+    pub(crate) members: u32,
+    /// Messages that slow readers read.
+    pub(crate) delivered: u64,
+    /// Closed connections that slow readers noticed. A reader notices only after reading all data sent before the
+    /// close.
+    pub(crate) cut: u64,
+}
+
+/// One worker's receiving results for a phase.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub(crate) struct ReceiveResult {
+    /// Members that were joined at the start.
+    pub(crate) present: u32,
+    /// Members that should have been joined at the end but were not.
+    pub(crate) away: u32,
+    /// Churn and reconnects.
+    pub(crate) moves: ChurnStats,
+    /// Results for slow readers, which all other fields exclude.
+    pub(crate) slow: SlowReaders,
+    /// Presence notifications received.
+    pub(crate) notices: u64,
+    /// Members that stayed for the whole phase.
+    pub(crate) members: u32,
+    /// Messages that were new to their member.
+    pub(crate) delivered: u64,
+    /// Messages that never arrived, summed over the members that stayed.
+    pub(crate) lost: u64,
+    /// Messages that a member had already received.
+    pub(crate) duplicated: u64,
+    /// Messages that came after a later one of the same publisher.
+    pub(crate) reordered: u64,
+    /// Messages from an earlier phase, another room or an unknown publisher.
+    pub(crate) foreign: u64,
+    /// Connections that ended during the phase.
+    pub(crate) disconnects: u64,
+    /// Latency where member and publisher have the same target.
+    pub(crate) local: Latency,
+    /// Latency where member and publisher use different targets.
+    pub(crate) remote: Latency,
+    /// Per room, the number of members with each order hash.
+    pub(crate) orders: BTreeMap<u32, BTreeMap<u64, u32>>,
+    /// Per publisher and message, microseconds until the last of this worker's members had it.
+    pub(crate) slowest: BTreeMap<u16, Vec<u32>>,
+}

@@ -1,0 +1,230 @@
+//! The sans-I/O state of one ramp: when each peer connects, retries or leaves, and when the ramp is complete.
+//!
+//! Peers are indexed with a worker's publishers first, then its members. At most [`HANDSHAKES_MAX`] handshakes run at a
+//! time, even if that delays the ramp, because an overflowing listen queue would measure the kernel instead of the
+//! server.
+
+use std::cmp::Reverse;
+use std::collections::{BTreeMap, BinaryHeap};
+
+use super::messages::RampResult;
+use crate::util::stats::Latency;
+
+/// Maximum number of concurrent handshakes.
+const HANDSHAKES_MAX: usize = 256;
+/// Connection attempts per peer before it gives up.
+pub(super) const ATTEMPTS_MAX: u32 = 5;
+/// The delay after failed attempt `n` is `n` times this.
+const RETRY_NS: u64 = 300_000_000;
+/// Maximum number of distinct failure reasons; further ones are counted as `other`.
+const REASONS_MAX: usize = 16;
+
+/// An action that the ramp requires of the worker.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum RampAction {
+    /// Start connecting this peer.
+    Connect(usize),
+    /// Close this peer.
+    Leave(usize),
+}
+
+/// The progress of one ramp in one worker.
+#[derive(Debug)]
+pub(super) struct Ramp {
+    from: usize,
+    to: usize,
+    start_ns: u64,
+    over_ns: u64,
+    /// The number of peers that have started to connect or have left.
+    done: usize,
+    handshakes: usize,
+    retry_queue: BinaryHeap<Reverse<(u64, usize)>>,
+    failed: u32,
+    retries: u64,
+    joins_resent: u64,
+    reasons: BTreeMap<String, u64>,
+    connect: Latency,
+    join: Latency,
+    history: Option<(u32, u32)>,
+}
+
+impl Ramp {
+    /// A ramp from `from` to `to` peers that begins at `now_ns`.
+    pub(super) fn new(from: usize, to: usize, over_ns: u64, now_ns: u64) -> Ramp {
+        Ramp {
+            from,
+            to,
+            start_ns: now_ns,
+            over_ns,
+            done: 0,
+            handshakes: 0,
+            retry_queue: BinaryHeap::new(),
+            failed: 0,
+            retries: 0,
+            joins_resent: 0,
+            reasons: BTreeMap::new(),
+            connect: Latency::new(),
+            join: Latency::new(),
+            history: None,
+        }
+    }
+
+    /// When [`Ramp::poll_action`] next returns an action; `u64::MAX` if none is scheduled or the handshake limit
+    /// is reached.
+    pub(super) fn next_due(&self) -> u64 {
+        if self.handshakes >= HANDSHAKES_MAX {
+            return u64::MAX;
+        }
+        let again = self.retry_queue.peek().map_or(u64::MAX, |Reverse((due, _))| *due);
+        let total = self.total() as u64;
+        let scheduled = match (self.done as u64) < total {
+            true => self.start_ns.saturating_add((self.over_ns / total).saturating_mul(self.done as u64)),
+            false => u64::MAX,
+        };
+        again.min(scheduled)
+    }
+
+    /// The next action, if one is due at `now_ns`.
+    pub(super) fn poll_action(&mut self, now_ns: u64) -> Option<RampAction> {
+        if self.next_due() > now_ns {
+            return None;
+        }
+        if self.retry_queue.peek().is_some_and(|Reverse((due, _))| *due <= now_ns) {
+            let Reverse((_, peer)) = self.retry_queue.pop()?;
+            self.handshakes += 1;
+            return Some(RampAction::Connect(peer));
+        }
+        self.done += 1;
+        if self.to < self.from {
+            return Some(RampAction::Leave(self.from - self.done));
+        }
+        self.handshakes += 1;
+        Some(RampAction::Connect(self.from + self.done - 1))
+    }
+
+    /// Records that a peer connected to its namespace after `elapsed_ns`.
+    pub(super) fn handle_connected(&mut self, elapsed_ns: u64) {
+        self.connect.record_ns(elapsed_ns);
+    }
+
+    /// Records a join that was acked after `elapsed_ns` with `history` items.
+    pub(super) fn handle_joined(&mut self, elapsed_ns: u64, history: u32) {
+        self.join.record_ns(elapsed_ns);
+        let (fewest, most) = self.history.unwrap_or((history, history));
+        self.history = Some((fewest.min(history), most.max(history)));
+    }
+
+    /// Counts a resent join request.
+    pub(super) fn handle_join_resent(&mut self) {
+        self.joins_resent += 1;
+    }
+
+    /// Records that a peer completed its handshake.
+    pub(super) fn handle_ready(&mut self) {
+        self.handshakes = self.handshakes.saturating_sub(1);
+    }
+
+    /// Records that attempt number `attempts` (from 1) failed, and schedules a retry if any remain.
+    pub(super) fn handle_failed(&mut self, peer: usize, attempts: u32, reason: &str, now_ns: u64) {
+        self.handshakes = self.handshakes.saturating_sub(1);
+        let known = self.reasons.len() < REASONS_MAX || self.reasons.contains_key(reason);
+        *self.reasons.entry(if known { reason } else { "other" }.to_owned()).or_default() += 1;
+        if attempts < ATTEMPTS_MAX {
+            self.retries += 1;
+            self.retry_queue.push(Reverse((now_ns + RETRY_NS * u64::from(attempts), peer)));
+        } else {
+            self.failed += 1;
+        }
+    }
+
+    /// Whether this is the first ramp and no join has been acknowledged yet.
+    pub(super) fn awaits_first_join(&self) -> bool {
+        self.from == 0 && self.history.is_none()
+    }
+
+    /// Ends the ramp early: every peer that is not ready yet fails for this reason.
+    pub(super) fn abandon(&mut self, reason: &str) {
+        let unfinished = self.total() - self.done + self.handshakes + self.retry_queue.len();
+        self.failed += u32::try_from(unfinished).unwrap_or(u32::MAX);
+        self.reasons.insert(reason.to_owned(), unfinished as u64);
+        (self.done, self.handshakes) = (self.total(), 0);
+        self.retry_queue.clear();
+    }
+
+    /// Whether every peer has become ready, left or given up.
+    pub(super) fn is_done(&self) -> bool {
+        self.done == self.total() && self.handshakes == 0 && self.retry_queue.is_empty()
+    }
+
+    /// Returns the results. `joined` is the worker's current number of joined members.
+    pub(super) fn finish(self, joined: u32) -> RampResult {
+        RampResult {
+            joined,
+            failed: self.failed,
+            retries: self.retries,
+            joins_resent: self.joins_resent,
+            reasons: self.reasons,
+            connect: self.connect,
+            join: self.join,
+            history: self.history,
+        }
+    }
+
+    fn total(&self) -> usize {
+        self.to.abs_diff(self.from)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn steps(ramp: &mut Ramp, now_ns: u64) -> Vec<RampAction> {
+        std::iter::from_fn(|| ramp.poll_action(now_ns)).collect()
+    }
+
+    #[test]
+    fn peers_connect_at_an_even_pace() {
+        let mut ramp = Ramp::new(10, 14, 400, 1000);
+        assert_eq!(steps(&mut ramp, 1000), [RampAction::Connect(10)]);
+        assert_eq!(ramp.next_due(), 1100);
+        assert_eq!(steps(&mut ramp, 1200), [RampAction::Connect(11), RampAction::Connect(12)]);
+        assert_eq!(steps(&mut ramp, 9999), [RampAction::Connect(13)]);
+        assert!(!ramp.is_done());
+        (0..4).for_each(|_| ramp.handle_ready());
+        assert!(ramp.is_done());
+        assert_eq!(ramp.next_due(), u64::MAX);
+    }
+
+    #[test]
+    fn peers_leave_from_the_last_one_down() {
+        let mut ramp = Ramp::new(3, 1, 0, 0);
+        assert_eq!(steps(&mut ramp, 0), [RampAction::Leave(2), RampAction::Leave(1)]);
+        assert!(ramp.is_done());
+    }
+
+    #[test]
+    fn the_ramp_pauses_at_the_handshake_limit() {
+        let mut ramp = Ramp::new(0, 1000, 0, 0);
+        assert_eq!(steps(&mut ramp, 0).len(), HANDSHAKES_MAX);
+        assert_eq!(ramp.next_due(), u64::MAX);
+        ramp.handle_ready();
+        assert_eq!(steps(&mut ramp, 0).len(), 1);
+    }
+
+    #[test]
+    fn a_peer_that_fails_tries_again_later_and_at_last_gives_up() {
+        let mut ramp = Ramp::new(0, 1, 0, 0);
+        let mut now_ns = 0;
+        for attempt in 1..=ATTEMPTS_MAX {
+            assert_eq!(steps(&mut ramp, now_ns), [RampAction::Connect(0)], "attempt {attempt}");
+            ramp.handle_failed(0, attempt, "refused", now_ns);
+            assert_eq!(steps(&mut ramp, now_ns), [], "not at once");
+            now_ns += RETRY_NS * u64::from(ATTEMPTS_MAX);
+        }
+        assert!(ramp.is_done());
+        let result = ramp.finish(0);
+        assert_eq!((result.failed, result.retries), (1, u64::from(ATTEMPTS_MAX) - 1));
+        assert_eq!(result.reasons["refused"], u64::from(ATTEMPTS_MAX));
+    }
+}

@@ -1,0 +1,197 @@
+//! A worker's timed work: ramps, churn, timeouts, slow reading, the final count of a phase and progress ticks.
+
+use super::churn::ChurnAction;
+use super::messages::{Tick, WorkerEvent};
+use super::peer::{Peer, Reason, State};
+use super::publishing::Publishing;
+use super::ramp::{Ramp, RampAction};
+use super::receiving::{MemberCounts, Receiving, missing};
+use super::{Worker, link};
+use crate::util::clock;
+
+/// Interval for checking timeouts, serving slow readers and detecting the end of a ramp or phase.
+const HOUSEKEEPING_NS: u64 = 50_000_000;
+/// Interval of progress reports.
+const TICK_NS: u64 = 1_000_000_000;
+/// A handshake that takes longer than this is retried.
+const HANDSHAKE_NS: u64 = 10_000_000_000;
+/// An unacked join is resent after this long.
+const JOIN_RESEND_NS: u64 = 2_000_000_000;
+/// If no join at all is acked within this time, the server is assumed not to support the join event.
+const FIRST_JOIN_NS: u64 = 5_000_000_000;
+/// Idle time to wait for duplicates once all messages have arrived.
+const QUIET_COMPLETE_NS: u64 = 150_000_000;
+/// Idle time after which missing messages count as lost.
+const QUIET_INCOMPLETE_NS: u64 = 2_000_000_000;
+/// After this long, the final count no longer waits for duplicates.
+const SETTLE_MAX_NS: u64 = 60_000_000_000;
+/// Maximum number of random picks to find a joined member to replace; after that, the replacement is skipped.
+const PICKS_MAX: usize = 16;
+
+impl Worker {
+    pub(super) fn next_due(&self) -> u64 {
+        let ramp = self.ramp.as_ref().map_or(u64::MAX, Ramp::next_due);
+        let publishing = self.publishing.as_ref().map_or(u64::MAX, Publishing::next_due);
+        let moves = self.churn.next_due();
+        ramp.min(publishing).min(moves).min(self.next_tick_ns).min(self.next_housekeeping_ns)
+    }
+
+    /// Runs all work that is due at `now_ns`.
+    pub(super) fn run_due(&mut self, now_ns: u64) -> anyhow::Result<()> {
+        self.publish_due();
+        while let Some(step) = self.ramp.as_mut().and_then(|ramp| ramp.poll_action(now_ns)) {
+            match step {
+                RampAction::Connect(index) => {
+                    self.peers[index].wanted = true;
+                    self.connect(index, Reason::Planned);
+                }
+                RampAction::Leave(index) => {
+                    self.peers[index].wanted = false;
+                    self.peers[index].close();
+                }
+            }
+            self.publish_due();
+        }
+        while let Some(step) = self.churn.poll_action(self.present, now_ns) {
+            self.apply_churn(step, now_ns);
+            self.publish_due();
+        }
+        if now_ns >= self.next_housekeeping_ns {
+            self.next_housekeeping_ns = now_ns + HOUSEKEEPING_NS;
+            self.housekeeping(now_ns)?;
+        }
+        if now_ns >= self.next_tick_ns {
+            self.next_tick_ns = now_ns + TICK_NS;
+            link::send(&WorkerEvent::Tick(Box::new(self.tick(now_ns))))?;
+        }
+        Ok(())
+    }
+
+    fn apply_churn(&mut self, step: ChurnAction, now_ns: u64) {
+        match step {
+            ChurnAction::Replace => {
+                let members = self.peers.len() - self.own_publishers;
+                let picks = (0..PICKS_MAX).map(|_| self.own_publishers + self.churn.pick(members));
+                // Collect first, to end the mutable borrow of the random number generator.
+                let picks: Vec<usize> = picks.collect();
+                let is_ready = |index: &usize| self.peers.get(*index).is_some_and(|peer| peer.state == State::Ready);
+                if let Some(index) = picks.into_iter().find(is_ready) {
+                    self.churn.handle_replaced();
+                    self.peers[index].close();
+                    self.connect(index, Reason::Replacement);
+                }
+            }
+            ChurnAction::Storm => {
+                for index in self.own_publishers..self.peers.len() {
+                    if self.peers[index].state == State::Ready && self.churn.storm_hits() {
+                        self.peers[index].handle_lost(now_ns);
+                        self.churn.handle_lost(index, 0, now_ns);
+                    }
+                }
+            }
+            ChurnAction::Reconnect(index) => {
+                let reason = self.peers[index].reason;
+                if self.peers[index].wanted && self.peers[index].state == State::Disconnected {
+                    self.connect(index, reason);
+                }
+            }
+        }
+    }
+
+    fn connect(&mut self, index: usize, reason: Reason) {
+        let peer = &mut self.peers[index];
+        peer.reason = reason;
+        if let Err(error) = peer.connect(&self.epoll) {
+            self.handle_closed(index, &error.to_string(), clock::now_ns());
+        }
+    }
+
+    fn housekeeping(&mut self, now_ns: u64) -> anyhow::Result<()> {
+        // Scanning ten thousand peers takes half a millisecond, so skip it when no handshake can be pending.
+        if self.ramp.is_some() || now_ns.saturating_sub(self.churn.last_ns()) < 2 * HANDSHAKE_NS {
+            self.check_handshakes(now_ns);
+        }
+        self.read_slowly(HOUSEKEEPING_NS);
+        if let Some(ramp) = self.ramp.take_if(|ramp| ramp.is_done()) {
+            link::send(&WorkerEvent::Grown(Box::new(ramp.finish(self.joined()))))?;
+        }
+        if let Some(publishing) = &mut self.publishing {
+            publishing.handle_timeout(now_ns);
+        }
+        if let Some(publishing) = self.publishing.take_if(|publishing| publishing.is_finished(now_ns)) {
+            let cpu_ns = clock::cpu_ns().saturating_sub(self.cpu_at_start_ns);
+            let published = publishing.finish(cpu_ns, self.receiving.delivered(), now_ns);
+            link::send(&WorkerEvent::Published(Box::new(published)))?;
+        }
+        self.settle_when_quiet(now_ns)
+    }
+
+    /// Retries handshakes and resends joins that have timed out.
+    fn check_handshakes(&mut self, now_ns: u64) {
+        for index in 0..self.peers.len() {
+            let peer = &mut self.peers[index];
+            let waited = now_ns.saturating_sub(peer.since_ns);
+            if peer.state == State::Joining
+                && waited > FIRST_JOIN_NS
+                && let Some(ramp) = self.ramp.as_mut().filter(|ramp| ramp.awaits_first_join())
+            {
+                return ramp.abandon(&self.spec.dialect.unacked_join_error());
+            }
+            match peer.state {
+                State::Connecting | State::Joining if waited > HANDSHAKE_NS => {
+                    self.handle_closed(index, "handshake took too long", now_ns);
+                }
+                State::Joining if waited > JOIN_RESEND_NS * u64::from(peer.joins_resent + 1) => {
+                    match peer.resend_join(&self.epoll) {
+                        Ok(true) => self.ramp.iter_mut().for_each(Ramp::handle_join_resent),
+                        Ok(false) => {}
+                        Err(error) => self.handle_closed(index, &error.to_string(), now_ns),
+                    }
+                }
+                State::Disconnected | State::Connecting | State::Joining | State::Ready => {}
+            }
+        }
+    }
+
+    fn settle_when_quiet(&mut self, now_ns: u64) -> anyhow::Result<()> {
+        let Some(settling) = &self.settling else { return Ok(()) };
+        let quiet = now_ns.saturating_sub(self.receiving.last_ns().max(settling.since_ns));
+        if quiet < QUIET_COMPLETE_NS && now_ns.saturating_sub(settling.since_ns) < SETTLE_MAX_NS {
+            return Ok(());
+        }
+        // A disconnected member may still recover its session, so it counts as away instead of as having lost messages.
+        let is_ready = |peer: &&Peer| peer.stayed && peer.state == State::Ready;
+        let stayed = || self.peers.iter().filter(is_ready).map(|peer| (peer.placement, &peer.tracker));
+        let complete =
+            stayed().all(|(placement, tracker)| missing(&self.spec, placement, tracker, &settling.accounts) == 0);
+        if !complete && quiet < QUIET_INCOMPLETE_NS {
+            return Ok(());
+        }
+        let away = self.peers.iter().skip(self.own_publishers).filter(|peer| peer.wanted && peer.state != State::Ready);
+        let counts = MemberCounts {
+            present: self.present,
+            away: u32::try_from(away.count()).unwrap_or(u32::MAX),
+            slow: u32::try_from(self.slow.iter().filter(|index| self.peers[**index].wanted).count())
+                .unwrap_or(u32::MAX),
+            moves: self.churn.take_stats(),
+        };
+        let receiving = std::mem::replace(&mut self.receiving, Receiving::new(None, false));
+        let settled = receiving.settle(&self.spec, stayed(), &settling.accounts, counts);
+        self.settling = None;
+        link::send(&WorkerEvent::Settled(Box::new(settled)))?;
+        Ok(())
+    }
+
+    fn tick(&mut self, now_ns: u64) -> Tick {
+        Tick {
+            at_ns: now_ns,
+            joined: self.joined(),
+            published: self.publishing.as_ref().map_or(0, Publishing::published),
+            delivered: self.receiving.delivered(),
+            disconnects: self.disconnects,
+            duplicated: self.receiving.duplicated(),
+            reordered: self.receiving.reordered(),
+            deliver: self.receiving.take_recent(),
+        }
+    }
+}
