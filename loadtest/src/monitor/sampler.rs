@@ -124,8 +124,8 @@ async fn sample_every_second(source: Source, out: watch::Sender<Option<Sample>>)
     while !out.is_closed() {
         seconds.tick().await;
         // A scrape blocks until the server responds or the timeout expires.
-        let look = tokio::task::spawn_blocking(move || sample(source)).await;
-        out.send_replace(look.ok().and_then(Result::ok));
+        let result = tokio::task::spawn_blocking(move || sample(source)).await;
+        out.send_replace(result.ok().and_then(Result::ok));
     }
 }
 

@@ -139,7 +139,7 @@ fn multiple_of_baseline(members: u32) -> (f64, f64) {
     (f64::from(members) / f64::from(BASELINE_CONNECTIONS.1), f64::from(members) / f64::from(BASELINE_CONNECTIONS.0))
 }
 
-/// The whole report.
+/// The full text report.
 pub(crate) fn report(settings: &Settings, run: &Run, found: Option<&Found>, verdict: Verdict) -> String {
     let mut out = String::new();
     for step in &run.steps {
