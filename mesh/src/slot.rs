@@ -12,15 +12,13 @@
 //! - where continuity cannot be proved a slot starts a new lineage, which every live member is told (`Output::Gap`).
 
 use std::{
-    collections::{BTreeMap, BTreeSet, HashMap, VecDeque},
+    collections::{BTreeMap, HashMap, VecDeque},
     sync::Arc,
     time::{Duration, Instant},
 };
 
-use bytes::Bytes;
-
 use crate::{
-    LANES, NodeId, Table,
+    NodeId,
     room::RoomKey,
     wire::{
         message::{Frame, Refusal},
@@ -46,7 +44,7 @@ mod tick;
 pub use api::{Answer, Config, Effect, Output, Publish};
 pub use cold_start::StoredSlot;
 use cold_start::{Dormant, Saved};
-use context::{Disk, Effects, Pace, Progress, Stores};
+use context::Context;
 use election::{Moves, Seat};
 use log::Book;
 pub use log::{Ask, Found, History, Keep, Limits, Resume, Retention, Scanned, Stamp, Want};
@@ -55,11 +53,11 @@ use presence::Presence;
 pub(crate) use presence::assert_one_form;
 pub use presence::{Change, Member, Roster};
 pub use pubsub::News;
-use pubsub::{Desk, Follower, Gaps, count_from};
+use pubsub::{Desk, Follower, count_from};
 use read::{Asker, Reading};
 #[cfg(fuzzing)]
 pub(crate) use replication::assert_one_page;
-use replication::{Offer, Requests, Scanner};
+use replication::{Offer, Requests};
 pub use status::{COPIES, Census, Handover, HandoverWatch};
 
 #[derive(Debug)]
@@ -72,47 +70,18 @@ enum Slot {
 /// All slots of one shard of one node. See the module.
 #[derive(Debug)]
 pub struct Slots {
-    config: Config,
-    table: Option<Arc<Table>>,
-    links: BTreeSet<NodeId>,
-    /// The process at the other end of each link.
-    generations: BTreeMap<NodeId, u64>,
-    /// Those that own slots, and those that go: their generations.
-    members: BTreeMap<NodeId, u64>,
-    leaving: BTreeMap<NodeId, u64>,
-    /// When each peer was heard last.
-    heard: BTreeMap<NodeId, Instant>,
-    /// Bytes received from each peer at the last look.
-    received: BTreeMap<NodeId, u64>,
-    /// Which shards of each peer have told their terms in which lanes, and how many shards it has.
-    told: BTreeMap<NodeId, (BTreeSet<(u8, u8)>, u8)>,
-    /// Everybody that could know of a slot's term has said so, or had its time.
-    settled: bool,
-    unsettled_since: Option<Instant>,
-    /// When the first view came, and whether that was a moment ago.
-    viewed_at: Option<Instant>,
-    young: bool,
+    cx: Context,
     /// Other nodes that the seeds name.
     expected_peers: usize,
-    ticked: Option<Instant>,
-    beat_at: Option<Instant>,
     /// The newest term of every slot that this node has heard of, and its part in it.
     seats: BTreeMap<u16, Seat>,
     /// The last terms of lineages that this node went away from.
     left: BTreeMap<u16, VecDeque<TermId>>,
     /// Other lineages of slots that this node leads.
     foreign: BTreeMap<u16, Term>,
-    /// Slots in which something is to be said at the end of the turn.
-    due_acks: BTreeSet<u16>,
-    due_shown: BTreeSet<u16>,
-    due_leases: BTreeSet<u16>,
     /// Backfill requests to peers, and scans of the own store.
     requests: Requests,
-    scans: HashMap<u64, Scanner>,
-    progress: Progress,
     moves: Moves,
-    disk: Disk,
-    stores: Stores,
     dormant: Dormant,
     /// What the previous process saved at its graceful shutdown, until a later term outdates it.
     saved: BTreeMap<u16, Saved>,
@@ -122,36 +91,14 @@ pub struct Slots {
     pasts: BTreeMap<u16, Vec<Arc<Frame>>>,
     /// Slots that this node stopped to hand over, and since when nobody could show anything in them.
     sealed: BTreeMap<u16, Instant>,
-    /// How long that took, since somebody asked.
-    freezes: Vec<Duration>,
-    /// Notices of gaps that wait for the next one.
-    gaps: Gaps,
     owners_changed: bool,
-    ticks: u32,
-    /// The time at the last look at the seats.
-    now: Option<Instant>,
-    now_ms: u64,
     slots: BTreeMap<u16, Slot>,
     readings: HashMap<u64, Reading>,
     /// What people of this node asked and nobody answered.
     unheard: Vec<(RoomKey, Asker)>,
     presence: Presence,
-    next_read: u64,
     next_oseq: u64,
     lineages: u64,
-    /// How often this life brought frames from one lineage to another.
-    merges: u64,
-    /// Slots where something waits for an owner or a linger ends.
-    attention: BTreeSet<u16>,
-    /// Peers that must be told that frames for them were dropped, and in which lane.
-    resync: BTreeSet<(NodeId, u8)>,
-    pace: Pace,
-    sweep_at: Option<Instant>,
-    sweep_turn: u16,
-    released_for_peers: u64,
-    /// Volatile messages that had no way to a node.
-    unreached: u64,
-    outputs: Effects,
     /// News, where somebody wants to hear them.
     desk: Option<Desk>,
 }
@@ -163,61 +110,25 @@ impl Slots {
         let lineages = config.seed;
         Slots {
             presence: Presence::new(config.node, config.limits.ghost),
-            disk: Disk::new(&config.heads),
-            config,
-            table: None,
-            links: BTreeSet::new(),
-            generations: BTreeMap::new(),
-            members: BTreeMap::new(),
-            leaving: BTreeMap::new(),
-            heard: BTreeMap::new(),
-            received: BTreeMap::new(),
-            told: BTreeMap::new(),
-            settled: false,
-            unsettled_since: None,
-            viewed_at: None,
-            young: true,
             expected_peers: 0,
-            ticked: None,
-            beat_at: None,
             seats: BTreeMap::new(),
             left: BTreeMap::new(),
             foreign: BTreeMap::new(),
-            due_acks: BTreeSet::new(),
-            due_shown: BTreeSet::new(),
-            due_leases: BTreeSet::new(),
             requests: Requests::default(),
-            progress: Progress::default(),
             moves: Moves::default(),
-            stores: Stores::default(),
             dormant: Dormant::default(),
             saved: BTreeMap::new(),
-            scans: HashMap::new(),
             offers: BTreeMap::new(),
             pasts: BTreeMap::new(),
             sealed: BTreeMap::new(),
-            freezes: Vec::new(),
-            gaps: BTreeMap::new(),
             owners_changed: false,
-            ticks: 0,
-            now: None,
-            now_ms: 0,
             slots: BTreeMap::new(),
             readings: HashMap::new(),
             unheard: Vec::new(),
-            next_read: 0,
             next_oseq,
             lineages,
-            merges: 0,
-            attention: BTreeSet::new(),
-            resync: BTreeSet::new(),
-            pace: Pace::default(),
-            sweep_at: None,
-            sweep_turn: 0,
-            released_for_peers: 0,
-            unreached: 0,
-            outputs: Effects::default(),
             desk: None,
+            cx: Context::new(config),
         }
     }
 
@@ -225,21 +136,21 @@ impl Slots {
     /// publishes it, in these words; repeats still get their first answer and volatile messages pass. A disk that is full
     /// (`Refusal::StorageFull`) stops only slots of which no other node holds everything.
     pub fn set_storage(&mut self, takes: Result<(), Refusal>) {
-        self.stores.set_admission(takes);
+        self.cx.stores.set_admission(takes);
     }
 
     /// Reports the bytes that wait to become durable. The store must accept every append: backfill slows down as `queued`
     /// grows, and at `limit` replicas stop acknowledging, which stops their owners.
     pub fn set_store_queue(&mut self, queued: usize, limit: usize) {
-        self.stores.set_queue(queued, limit);
+        self.cx.stores.set_queue(queued, limit);
     }
 
     /// The next thing to do.
     pub fn poll_effect(&mut self) -> Option<Effect> {
-        if self.outputs.is_empty() {
+        if self.cx.outputs.is_empty() {
             self.say_due();
         }
-        self.outputs.pop()
+        self.cx.outputs.pop()
     }
 
     /// The next thing to do, for a driver that has not called [`Slots::restore`]: markers are dropped, and every write counts as
@@ -256,18 +167,18 @@ impl Slots {
 
     /// Messages of other nodes that were stamped here since the last call; repeats are not counted.
     pub fn take_released_for_peers(&mut self) -> u64 {
-        std::mem::take(&mut self.released_for_peers)
+        std::mem::take(&mut self.cx.stats.released_for_peers)
     }
 
     /// Volatile messages that could not be sent to a node since the last call: no link, or nobody leads the slot.
     pub fn take_unreached(&mut self) -> u64 {
-        std::mem::take(&mut self.unreached)
+        std::mem::take(&mut self.cx.stats.unreached)
     }
 
     /// How long slots stood still that this node handed over since the last call: from its last frame until it heard the next
     /// owner as its replica, which shows what it stamps from then on.
     pub fn take_freezes(&mut self) -> Vec<Duration> {
-        std::mem::take(&mut self.freezes)
+        std::mem::take(&mut self.cx.stats.freezes)
     }
 
     /// Rooms this shard asked other owners for.
@@ -282,7 +193,7 @@ impl Slots {
     /// What a node without a mesh saves of each slot at a graceful shutdown; slots that were never opened keep their state. A
     /// cluster node uses [`Slots::save`].
     pub fn to_resume(&self) -> BTreeMap<u16, Resume> {
-        let mut resume = self.config.resume.clone();
+        let mut resume = self.cx.config.resume.clone();
         for (number, slot) in &self.slots {
             match slot {
                 Slot::Owner(owner) => resume.insert(*number, owner.to_resume()),
@@ -294,18 +205,17 @@ impl Slots {
 
     /// Whether `poll_output` has something.
     pub fn has_output(&self) -> bool {
-        let due = [&self.due_acks, &self.due_shown, &self.due_leases];
-        !self.outputs.is_empty() || due.into_iter().any(|due| !due.is_empty()) || self.stores.has_acks_to_release()
+        !self.cx.outputs.is_empty() || self.cx.outputs.has_due() || self.cx.stores.has_acks_to_release()
     }
 
     /// The node that orders the slot or is about to: by its term, else by what the disks hold, else by the ring.
     fn owner_of(&self, slot: u16) -> Option<NodeId> {
-        let Some(table) = &self.table else { return Some(self.config.node) };
+        let Some(table) = self.cx.liveness.table() else { return Some(self.cx.config.node) };
         let seats = self.seats.get(&slot).map(|seat| seat.term.triple);
         let holders = seats.into_iter().flat_map(|triple| [Some(triple.owner), triple.replica]).flatten();
-        let holder = holders.into_iter().find(|life| !self.is_gone(*life));
+        let holder = holders.into_iter().find(|life| !self.cx.liveness.is_gone(*life));
         let has_failed = |node: NodeId| {
-            if node == self.config.node { self.stores.has_failed() } else { self.stores.peer_has_failed(node) }
+            if node == self.cx.config.node { self.cx.stores.has_failed() } else { self.cx.stores.peer_has_failed(node) }
         };
         let by_ring =
             || table.triple(slot).into_iter().flatten().find(|node| !has_failed(*node)).or_else(|| table.owner(slot));
@@ -314,7 +224,7 @@ impl Slots {
 
     fn slot(&mut self, number: u16) -> &mut Slot {
         if !self.slots.contains_key(&number) {
-            if self.table.is_none() {
+            if self.cx.liveness.table().is_none() {
                 let book = self.open(number);
                 self.slots.insert(number, Slot::Owner(book));
             } else {
@@ -329,14 +239,14 @@ impl Slots {
 
     /// A slot of a node that has no others.
     fn open(&mut self, number: u16) -> Book {
-        let book = match self.config.resume.remove(&number) {
-            Some(resume) => Book::resume(resume, self.config.started_ms),
+        let book = match self.cx.config.resume.remove(&number) {
+            Some(resume) => Book::resume(resume, self.cx.config.started_ms),
             None => {
                 let id = TermId { number: 1, lineage: self.mint_lineage() };
-                self.blank(number, id)
+                self.cx.disk.blank(number, id)
             }
         };
-        self.disk.mark(number, book.term.lineage, None, &mut self.outputs);
+        self.cx.disk.mark(number, book.term.lineage, None, &mut self.cx.outputs);
         book
     }
 
@@ -345,21 +255,4 @@ impl Slots {
         self.lineages = self.lineages.wrapping_add(0x9e37_79b9_7f4a_7c15);
         self.lineages.max(1)
     }
-
-    fn send(&mut self, to: NodeId, slot: u16, frame: Bytes) {
-        if self.links.contains(&to) {
-            let lane = lane_of(slot);
-            self.pace.note(to, lane, frame.len());
-            self.outputs.push_back(Output::Send { to, lane, frame });
-        }
-    }
-
-    fn answer(&mut self, ask: Ask, answer: Answer) {
-        self.outputs.push_back(Output::Answer { ask, answer });
-    }
-}
-
-/// The lane of a slot's frames.
-fn lane_of(slot: u16) -> u8 {
-    u8::try_from(slot % u16::from(LANES)).unwrap_or(0)
 }

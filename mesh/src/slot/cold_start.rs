@@ -9,7 +9,6 @@ use bytes::Bytes;
 
 use super::{
     Resume, Slot, Slots,
-    context::Disk,
     election::{Lead, Role, Seat},
     log::Book,
 };
@@ -53,9 +52,9 @@ impl Slots {
     /// The driver must then use [`Slots::poll_effect`], and its store must answer [`Output::Scan`](super::Output::Scan) in
     /// order of offsets, with the offset as its cursor.
     pub fn restore(&mut self, stored: Option<&BTreeMap<u16, StoredSlot>>) {
-        self.stores.attach();
+        self.cx.stores.attach();
         let Some(stored) = stored else { return };
-        self.disk = Disk::listed(stored.iter().map(|(number, slot)| (*number, slot.last, slot.marker.as_ref())));
+        self.cx.disk.list(stored.iter().map(|(number, slot)| (*number, slot.last, slot.marker.as_ref())));
         for (number, slot) in stored {
             if let Some(saved) = slot.saved.as_ref().and_then(|bytes| self.decode_saved(*number, bytes)) {
                 self.saved.insert(*number, saved);
@@ -74,22 +73,22 @@ impl Slots {
         let Some(saved) = Saved::decode(bytes) else {
             // A node without a mesh saved this. Version 0.1 also did so in a cluster, where it proves nothing, but wrote no marker.
             let resume = Resume::decode(bytes.clone())
-                .filter(|resume| self.disk.complete_log(number) == Some(resume.lineage))?;
-            let book = Book::resume(resume, self.config.started_ms);
-            let term = Term::first(book.term, Triple { owner: self.me(), replica: None, witness: None });
+                .filter(|resume| self.cx.disk.complete_log(number) == Some(resume.lineage))?;
+            let book = Book::resume(resume, self.cx.config.started_ms);
+            let term = Term::first(book.term, Triple { owner: self.cx.me(), replica: None, witness: None });
             let stopped = Stopped {
-                generation: self.config.generation,
+                generation: self.cx.config.generation,
                 term,
                 highest: term.id.number,
                 deserted: false,
                 resumable: true,
             };
-            return Some(Saved::new(stopped, &book, 0, self.config.started_ms));
+            return Some(Saved::new(stopped, &book, 0, self.cx.config.started_ms));
         };
         // A book describes the frames on disk, and is useless without them.
-        let intact = self.disk.complete_log(number) == Some(saved.stopped.term.id.lineage);
+        let intact = self.cx.disk.complete_log(number) == Some(saved.stopped.term.id.lineage);
         let is_own =
-            saved.stopped.term.triple.has(Life { node: self.config.node, generation: saved.stopped.generation });
+            saved.stopped.term.triple.has(Life { node: self.cx.config.node, generation: saved.stopped.generation });
         let resumable = saved.stopped.resumable && intact && is_own;
         let mut saved = if intact { saved } else { Saved::without_book(saved.stopped) };
         saved.stopped.resumable = resumable;
@@ -106,10 +105,10 @@ impl Slots {
 
     fn save_seat(&self, number: u16, seat: &Seat, now_ms: u64) -> Saved {
         let stopped = Stopped {
-            generation: self.config.generation,
+            generation: self.cx.config.generation,
             term: seat.term,
             highest: seat.voted.map_or(seat.term, |(next, _)| next).id.number,
-            deserted: seat.let_take_over(self.me()),
+            deserted: seat.let_take_over(self.cx.me()),
             resumable: false,
         };
         match (seat.lead(), self.slots.get(&number), seat.kept()) {
@@ -130,7 +129,7 @@ impl Slots {
         self.seats.get(&number).is_none_or(|seat| match seat.role {
             Role::Watches(_) => {
                 let Triple { owner, replica, .. } = seat.term.triple;
-                self.is_gone(owner) && replica.is_none_or(|replica| self.is_gone(replica))
+                self.cx.liveness.is_gone(owner) && replica.is_none_or(|replica| self.cx.liveness.is_gone(replica))
             }
             Role::Leads(_) | Role::Copies(_) => false,
         })
@@ -146,15 +145,15 @@ impl Slots {
     }
 
     fn own_holding(&self, number: u16) -> Option<Holding> {
-        let last = if self.disk.lists(number) { self.disk.last(number) } else { 0 };
+        let last = if self.cx.disk.lists(number) { self.cx.disk.last(number) } else { 0 };
         let stopped = self.saved.get(&number).map(|saved| saved.stopped);
-        (last > 0 || stopped.is_some()).then(|| Holding { last, complete: self.disk.is_complete(number), stopped })
+        (last > 0 || stopped.is_some()).then(|| Holding { last, complete: self.cx.disk.is_complete(number), stopped })
     }
 
     /// Marks an ownerless slot as dormant if this node has anything of it, and returns whether its holding is new.
     pub(crate) fn note_own_holding(&mut self, number: u16) -> bool {
-        let holding = self.own_holding(number).filter(|_| self.stores.is_attached());
-        holding.is_some_and(|holding| self.dormant.note(number, self.config.node, holding))
+        let holding = self.own_holding(number).filter(|_| self.cx.stores.is_attached());
+        holding.is_some_and(|holding| self.dormant.note(number, self.cx.config.node, holding))
     }
 
     /// Advertises to a peer what this node holds of the dormant slots that `meant` selects.
@@ -167,29 +166,29 @@ impl Slots {
     pub(crate) fn send_holding(&mut self, nodes: &[NodeId], slot: u16) {
         let Some(holding) = self.own_holding(slot) else { return };
         for node in nodes {
-            self.send(*node, slot, Notice::Holding { slot, holding }.encode());
+            self.cx.send(*node, slot, Notice::Holding { slot, holding }.encode());
         }
     }
 
     /// Advertises the dormant slots, and opens those that are this node's to open.
     pub(crate) fn tend_dormant(&mut self, now: Instant, now_ms: u64) {
         self.dormant.tick();
-        let peers = self.current_peers();
+        let peers = self.cx.current_peers();
         for number in self.dormant.slots().collect::<Vec<_>>() {
             if !self.is_ownerless(number) {
                 self.dormant.remove(number);
                 continue;
             }
             let age = self.dormant.age(number);
-            if age >= ABSENT_TICKS && !self.disk.holds(number) && !peers.is_empty() {
+            if age >= ABSENT_TICKS && !self.cx.disk.holds(number) && !peers.is_empty() {
                 // No history depends on this state, and the node that it waits for has not returned.
                 self.saved.remove(&number);
             }
             if self.note_own_holding(number) || age.wrapping_add(u32::from(number)).is_multiple_of(ADVERTISE_TICKS) {
                 self.send_holding(&peers, number);
             }
-            if self.dormant.opener(number) == Some(self.config.node)
-                && self.scans.len() < SCANS_MAX
+            if self.dormant.opener(number) == Some(self.cx.config.node)
+                && self.cx.scans.len() < SCANS_MAX
                 && self.is_due(number)
             {
                 self.open_ownerless(number, now, now_ms);
@@ -199,11 +198,10 @@ impl Slots {
 
     /// Whether to open a dormant slot that no client is waiting for.
     fn is_due(&self, number: u16) -> bool {
-        let has_peers = self.members.keys().any(|node| *node != self.config.node);
         let waited = self.holders_are_present(number) != Some(false) || self.dormant.age(number) >= ABSENT_TICKS;
         // A member that has not sent its terms yet may own the slot.
-        let knows_all_terms = has_peers && self.unsettled_since.is_none();
-        self.dormant.proof(number).is_some() || (knows_all_terms && (waited || self.is_draining()))
+        let knows_all_terms = self.cx.liveness.knows_all_terms();
+        self.dormant.proof(number).is_some() || (knows_all_terms && (waited || self.cx.liveness.is_draining()))
     }
 
     /// Whether the nodes of the last known owner and replica have sent their holdings; `None` if no term is known.
@@ -211,23 +209,23 @@ impl Slots {
         let terms = self.dormant.last_term(number).into_iter().chain(self.seats.get(&number).map(|seat| seat.term));
         let Triple { owner, replica, .. } = terms.max_by_key(|term| term.id.number)?.triple;
         let mut holders = std::iter::once(owner).chain(replica);
-        Some(holders.all(|life| life.node == self.config.node || self.has_told(life.node)))
+        Some(holders.all(|life| life.node == self.cx.config.node || self.cx.liveness.has_told(life.node)))
     }
 
     /// Becomes the owner of an ownerless slot, unless other nodes may still bring better evidence.
     pub(crate) fn open_ownerless(&mut self, number: u16, now: Instant, now_ms: u64) {
-        if !self.settled || self.is_stopping(now) {
+        if !self.cx.liveness.is_settled() || self.cx.liveness.is_stopping(now) {
             return;
         }
-        if let Some(proof) = self.dormant.proof(number).filter(|proof| proof.node == self.config.node)
+        if let Some(proof) = self.dormant.proof(number).filter(|proof| proof.node == self.cx.config.node)
             && let Some(book) = self.take_saved_book(number, now, now_ms)
         {
             return self.resume(number, proof, book, now, now_ms);
         }
         // During a cold start even a slot that no node has advertised may have history on one that is still starting. Nodes with
         // empty disks start first, and know only from their seeds that others are missing.
-        let misses_peers = self.seats.is_empty() && self.links.len() < self.expected_peers;
-        let is_cold = self.young && (misses_peers || !self.dormant.is_empty());
+        let misses_peers = self.seats.is_empty() && self.cx.liveness.linked().len() < self.expected_peers;
+        let is_cold = self.cx.liveness.is_starting() && (misses_peers || !self.dormant.is_empty());
         if !is_cold || (self.dormant.contains(number) && self.holders_are_present(number) == Some(true)) {
             self.begin_lineage(number, now, now_ms);
         }
@@ -236,8 +234,8 @@ impl Slots {
     /// Removes the saved state of a slot and returns its book.
     pub(crate) fn take_saved_book(&mut self, number: u16, now: Instant, now_ms: u64) -> Option<Book> {
         let saved = self.saved.remove(&number)?;
-        let intact = self.disk.complete_log(number) == Some(saved.stopped.term.id.lineage);
-        saved.book(&self.config.limits, now, now_ms).filter(|_| intact)
+        let intact = self.cx.disk.complete_log(number) == Some(saved.stopped.term.id.lineage);
+        saved.book(&self.cx.config.limits, now, now_ms).filter(|_| intact)
     }
 
     /// Continues a lineage in a new term.

@@ -1,15 +1,162 @@
-//! The parts that all of the protocol uses: liveness of the peers, the output queue, flow control and the store.
+//! The services that every part of the protocol uses: time, failure detection, output, flow control and the store.
+//!
+//! [`Context`] holds one of each, and the other components take it as their last argument. It holds no term, log or subscription
+//! of any slot, and calls none of those components.
+
+use std::time::Instant;
+
+use bytes::Bytes;
+
+use super::{Config, Output};
+use crate::{
+    NodeId,
+    wire::{
+        message::{Control, Frame},
+        notice::Notice,
+        triple::{Life, Say},
+    },
+};
 
 mod disk;
 mod liveness;
 mod notices;
 mod outputs;
 mod pace;
+mod scans;
+mod stats;
 mod stores;
+mod timers;
 
+#[cfg(test)]
 pub(crate) use disk::Disk;
 pub(crate) use liveness::HEARD;
-pub(crate) use notices::Progress;
-pub(crate) use outputs::Effects;
-pub(crate) use pace::Pace;
-pub(crate) use stores::Stores;
+use liveness::Liveness;
+pub(crate) use outputs::Due;
+use outputs::Outputs;
+use pace::Pace;
+pub(crate) use pace::lane_of;
+pub(crate) use scans::Scanner;
+use scans::Scans;
+use stats::Stats;
+use stores::Stores;
+use timers::Timers;
+pub(crate) use timers::{RETRY, Sweep};
+
+/// The surroundings of one shard's slots. Each part guards its own state.
+#[derive(Debug)]
+pub(crate) struct Context {
+    pub(crate) config: Config,
+    pub(crate) timers: Timers,
+    pub(crate) liveness: Liveness,
+    pub(crate) outputs: Outputs,
+    pub(crate) pace: Pace,
+    pub(crate) disk: Disk,
+    pub(crate) scans: Scans,
+    pub(crate) stores: Stores,
+    pub(crate) stats: Stats,
+}
+
+impl Context {
+    pub(crate) fn new(config: Config) -> Context {
+        let me = Life { node: config.node, generation: config.generation };
+        Context {
+            timers: Timers::default(),
+            liveness: Liveness::new(me, config.limits.cold),
+            outputs: Outputs::default(),
+            pace: Pace::default(),
+            disk: Disk::new(&config.heads),
+            scans: Scans::default(),
+            stores: Stores::default(),
+            stats: Stats::default(),
+            config,
+        }
+    }
+
+    /// This life of this node.
+    pub(crate) fn me(&self) -> Life {
+        Life { node: self.config.node, generation: self.config.generation }
+    }
+
+    /// Sends a frame in the lane of `slot`, if the peer has a link.
+    pub(crate) fn send(&mut self, to: NodeId, slot: u16, frame: Bytes) {
+        if self.liveness.is_linked(to) {
+            let lane = lane_of(slot);
+            self.pace.note(to, lane, frame.len());
+            self.outputs.push_back(Output::Send { to, lane, frame });
+        }
+    }
+
+    /// Sends a message about the slot's term, if the link leads to exactly that incarnation.
+    pub(crate) fn say(&mut self, number: u16, to: Life, say: Say) {
+        if self.liveness.reaches(to) {
+            self.say_to(number, to.node, say);
+        }
+    }
+
+    /// Sends a message about the slot's term to any incarnation of a node.
+    pub(crate) fn say_to(&mut self, number: u16, to: NodeId, say: Say) {
+        self.send(to, number, Control::Slot { slot: number, say }.encode());
+    }
+
+    /// Sends a volatile frame, which a full lane may drop. Without a link it is counted as undeliverable.
+    pub(crate) fn toss(&mut self, to: Option<NodeId>, slot: u16, frame: &Bytes) {
+        match to.filter(|to| self.liveness.is_linked(*to)) {
+            Some(to) => self.outputs.push_back(Output::Toss { to, lane: lane_of(slot), frame: frame.clone() }),
+            None => self.stats.unreached += 1,
+        }
+    }
+
+    /// Encodes a volatile frame once and sends it to each of `nodes`.
+    pub(crate) fn toss_to(&mut self, nodes: &[NodeId], frame: &Frame) {
+        if nodes.is_empty() {
+            return;
+        }
+        let bytes = frame.encode();
+        for node in nodes {
+            self.toss(Some(*node), frame.slot, &bytes);
+        }
+    }
+
+    /// Begins a tick if one is due, and returns whether it did. Sends the heartbeats and notices of that tick.
+    pub(crate) fn begin_tick(&mut self, now: Instant) -> bool {
+        let Some(tick) = self.timers.begin_tick(now) else { return false };
+        if tick.is_late {
+            self.liveness.reset_timeouts(now);
+        }
+        if tick.heartbeat_due {
+            for node in self.liveness.linked().collect::<Vec<_>>() {
+                self.send(node, u16::from(self.config.shard), Control::Beat.encode());
+            }
+        }
+        self.outputs.tell_gaps();
+        self.liveness.look_settled(now);
+        self.send_notices();
+        true
+    }
+
+    /// Sends the notices that are due at this tick.
+    pub(crate) fn send_notices(&mut self) {
+        let (state_due, advanced) = (self.stores.tick(), self.stats.progress.take_unreported());
+        let lane_slot = u16::from(self.config.shard);
+        for node in self.current_peers() {
+            if state_due {
+                self.send_store_state(node, lane_slot);
+            }
+            if advanced && self.liveness.leaving(node).is_some() {
+                self.send(node, lane_slot, Notice::Progress.encode());
+            }
+        }
+    }
+
+    /// Sends the state of the store in the lane of `slot`.
+    pub(crate) fn send_store_state(&mut self, node: NodeId, slot: u16) {
+        if self.stores.is_attached() {
+            self.send(node, slot, Notice::Store { failed: self.stores.has_failed() }.encode());
+        }
+    }
+
+    /// The linked peers that read notices.
+    pub(crate) fn current_peers(&self) -> Vec<NodeId> {
+        self.liveness.linked().filter(|node| self.stores.is_current(*node)).collect()
+    }
+}

@@ -6,7 +6,8 @@
 use std::time::Instant;
 
 use super::{
-    Ask, Slot, Slots, lane_of,
+    Ask, Slot, Slots,
+    context::{Due, lane_of},
     log::{Book, Waiter},
     pubsub::{Followed, Follower, Queue, Stream},
 };
@@ -30,10 +31,9 @@ pub(crate) use term_state::{Copy, Durability, Hole, Lead, Role, Seat, Source};
 impl Slots {
     /// A new view: slots may change hands.
     pub fn handle_view(&mut self, view: &View, now: Instant, now_ms: u64) {
-        self.table = Some(view.table.clone());
-        (self.now, self.now_ms) = (Some(now), now_ms);
-        self.ticked.get_or_insert(now);
-        self.note_view(view, now);
+        self.cx.timers.set_time(now, now_ms);
+        self.cx.timers.start_ticking(now);
+        self.cx.liveness.note_view(view, now);
         self.note_members(now);
         let numbers: Vec<u16> = self.slots.keys().copied().collect();
         for number in numbers {
@@ -44,12 +44,10 @@ impl Slots {
 
     /// The link to this process of `node` is up: everything that waits for it goes out.
     pub fn handle_link_up(&mut self, node: NodeId, generation: u64, now: Instant, now_ms: u64) {
-        self.links.insert(node);
-        self.generations.insert(node, generation);
-        self.note_heard(node, now);
+        self.cx.liveness.link_up(node, generation, now);
         self.tell_terms(node);
         self.go_on_with(node);
-        self.resync.retain(|(have, _)| *have != node);
+        self.cx.pace.forget_overflows(node);
         let numbers: Vec<u16> = self.slots.keys().copied().collect();
         for number in numbers {
             self.approach(number, node, now);
@@ -59,17 +57,15 @@ impl Slots {
 
     /// The link to `node` is down: it gets nothing until it asks again, and its streams are broken.
     pub fn handle_link_down(&mut self, node: NodeId, now: Instant, now_ms: u64) {
-        self.links.remove(&node);
-        self.generations.remove(&node);
-        self.told.remove(&node);
-        self.stores.forget_peer(node);
+        self.cx.liveness.link_down(node);
+        self.cx.stores.forget_peer(node);
         self.dormant.forget_node(node);
-        self.resync.retain(|(have, _)| *have != node);
+        self.cx.pace.forget_overflows(node);
         for (number, slot) in &mut self.slots {
             match slot {
                 Slot::Owner(owner) => {
                     owner.drop_node(node);
-                    self.due_leases.insert(*number);
+                    self.cx.outputs.schedule(Due::Leases, *number);
                 }
                 Slot::Follower(follower) if follower.owner == Some(node) => {
                     for room in follower.rooms.values_mut() {
@@ -94,7 +90,7 @@ impl Slots {
             match slot {
                 Slot::Owner(owner) => {
                     owner.drop_node(node);
-                    self.due_leases.insert(*number);
+                    self.cx.outputs.schedule(Due::Leases, *number);
                 }
                 Slot::Follower(follower) if follower.owner == Some(node) && follower.is_waiting() => {
                     waiting.push(*number);
@@ -107,8 +103,8 @@ impl Slots {
         }
         self.replicate_again(node, lane);
         self.lose_presence_words(node, lane, now);
-        self.resync.insert((node, lane));
-        self.sweep_soon(now);
+        self.cx.pace.note_overflow(node, lane);
+        self.cx.timers.sweep_soon(now);
     }
 
     /// The slot's owner did not take, or not get, what it was sent: all of it goes out again, in order, with the next retry.
@@ -139,7 +135,7 @@ impl Slots {
             return;
         }
         follower.again = false;
-        if self.links.contains(&node) {
+        if self.cx.liveness.is_linked(node) {
             follower.leases.clear();
         }
         let mut rooms: Vec<RoomKey> = Vec::with_capacity(follower.rooms.len());
@@ -166,7 +162,7 @@ impl Slots {
             self.seek(number, owner);
             self.approach(number, owner, now);
         }
-        let now_ms = self.now_ms;
+        let now_ms = self.cx.timers.now_ms();
         for (room, asker) in readings {
             self.read_again(&room, asker, now, now_ms);
         }
@@ -178,7 +174,7 @@ impl Slots {
     fn seek(&mut self, number: u16, owner: NodeId) {
         let known = self.seats.get(&number).map(|seat| seat.term);
         if let Some(term) = known.filter(|term| term.triple.owner.node != owner) {
-            self.say_to(number, owner, Say::Exists(term));
+            self.cx.say_to(number, owner, Say::Exists(term));
         }
     }
 
@@ -223,7 +219,8 @@ impl Slots {
             Some(Slot::Follower(follower)) => Some(follower),
             Some(Slot::Owner(_)) | None => None,
         };
-        let led = follower.as_ref().and_then(|follower| follower.owner).is_some_and(|owner| owner != self.config.node);
+        let led =
+            follower.as_ref().and_then(|follower| follower.owner).is_some_and(|owner| owner != self.cx.config.node);
         if led || begins.is_none() {
             self.presence.take(number, now);
         }
@@ -261,7 +258,7 @@ impl Slots {
         self.slots.insert(number, Slot::Owner(book));
         self.compare_occupied(number);
         for (shards, frame) in missed {
-            self.deliver(shards, &frame);
+            self.cx.outputs.deliver(shards, &frame);
         }
         for room in lost {
             self.gap(&room);

@@ -12,17 +12,13 @@ use std::{sync::Arc, time::Instant};
 
 use super::{
     Scanned, Slot, Slots,
-    context::HEARD,
+    context::{Due, Scanner},
     election::{Copy, Hole, Lead, Role, Seat},
-    log::{Book, MERGED, Rules, Starts, Verdict, Waiter, brought},
-    replication::Scanner,
+    log::{Book, MERGED, Rules, Verdict, Waiter, brought},
 };
-use crate::{
-    NodeId,
-    wire::{
-        message::Frame,
-        triple::{Term, TermId, Triple},
-    },
+use crate::wire::{
+    message::Frame,
+    triple::{Term, TermId, Triple},
 };
 
 mod merge;
@@ -42,13 +38,13 @@ impl Slots {
         let above = before.as_ref().map(|seat| seat.term.id.number).max(foreign).max(saved).unwrap_or(0);
         let id = TermId { number: above + 1, lineage: self.mint_lineage() };
         // Where others are in another lineage, this one has to give way or be joined, and asks nobody for copies meanwhile.
-        let alone = Triple { owner: self.me(), replica: None, witness: None };
+        let alone = Triple { owner: self.cx.me(), replica: None, witness: None };
         let apart = before.as_ref().and_then(|seat| seat.lead()?.apart);
         let is_one_of_two = foreign.is_some() || apart.is_some();
         let term = Term::first(id, if is_one_of_two { alone } else { self.seats_for(number, now) });
         let still = before.as_ref().and_then(|seat| seat.lead()?.unasked);
         let unasked = still.unwrap_or_else(|| before.as_ref().map_or(term.triple, |seat| seat.term.triple));
-        let unasked = Some(unasked).filter(|_| self.config.limits.needs_quorum);
+        let unasked = Some(unasked).filter(|_| self.cx.config.limits.needs_quorum);
         let (lead, book) = match before.map(|seat| seat.role) {
             Some(Role::Leads(Lead { held, early, finds, recalls, apart, .. })) => {
                 (Lead { held, early, finds, recalls, apart, ..Lead::default() }, None)
@@ -65,13 +61,13 @@ impl Slots {
         self.requests.cancel(number);
         let mut reads = lead.recalls;
         self.seats.insert(number, Seat::new(term, Role::Leads(Lead { recalls: true, unasked, ..lead })));
-        let heard = |node: NodeId| self.heard.get(&node).is_some_and(|at| *at + HEARD > now);
+
         match self.slots.get_mut(&number) {
             Some(Slot::Owner(owned)) => {
                 // Who is cut off is shown nothing of this lineage, though its link may not have ended yet: what begins here is
                 // news to it. If it is not cut off after all, it asks again.
-                owned.drop_nodes(|node| !heard(node));
-                self.due_leases.insert(number);
+                owned.drop_nodes(|node| !self.cx.liveness.is_responsive(node, now));
+                self.cx.outputs.schedule(Due::Leases, number);
                 owned.restamp(id, now);
                 let mut rooms: Vec<_> = owned.rooms.keys().cloned().collect();
                 rooms.sort_unstable();
@@ -81,49 +77,26 @@ impl Slots {
                 if book.is_none() {
                     self.find_shown(number);
                 }
-                reads = self.disk.holds(number);
-                let book = book.unwrap_or_else(|| self.blank(number, id));
+                reads = self.cx.disk.holds(number);
+                let book = book.unwrap_or_else(|| self.cx.disk.blank(number, id));
                 self.take_over(number, book, Some(id), now, now_ms);
                 if reads {
-                    self.scan(number, 0, Scanner::Recall(number));
+                    self.cx.scans.start(number, 0, Scanner::Recall(number), &mut self.cx.outputs);
                 }
             }
         }
-        self.disk.mark(number, id.lineage, None, &mut self.outputs);
+        self.cx.disk.mark(number, id.lineage, None, &mut self.cx.outputs);
         self.begin(number, now_ms);
         if !reads {
             self.end_recall(number, now, now_ms);
         }
     }
 
-    /// A book of nothing that goes on behind all that the store ever held.
-    pub(crate) fn blank(&self, number: u16, id: TermId) -> Book {
-        let last = self.disk.last(number);
-        let head = self.config.heads.get(&number).copied().unwrap_or(0).max(last);
-        let mut book = Book::new(id, head, TermId::default());
-        if let Some(lineage) = self.disk.complete_log(number).filter(|_| last > 0) {
-            book.starts = Starts::stored(lineage, last, head);
-        }
-        book
-    }
-
-    /// Offsets up to `n` were used in the slot: a new lineage here counts on from there.
-    pub(crate) fn note_head(&mut self, number: u16, n: u64) {
-        let head = self.config.heads.entry(number).or_default();
-        *head = n.max(*head);
-    }
-
-    /// Removes the slot from the store.
-    pub(crate) fn forget(&mut self, number: u16) {
-        self.note_head(number, self.disk.last(number));
-        self.disk.forget(number, &mut self.outputs);
-    }
-
     /// A copy that has all up to its end goes on as it is; of another one there are frames.
     fn take_apart(&mut self, number: u16, copy: Copy) -> (Option<Book>, Vec<Arc<Frame>>) {
         let mut held = self.pasts.remove(&number).unwrap_or_default();
         let Some(book) = copy.book else { return (None, held) };
-        self.note_head(number, book.n);
+        self.cx.disk.note_head(number, book.n);
         if copy.hole == Hole::Closed {
             return (Some(book), held);
         }
@@ -159,17 +132,17 @@ impl Slots {
         if next == 0 {
             self.end_recall(number, now, now_ms);
         } else {
-            self.scan(number, next, Scanner::Recall(number));
+            self.cx.scans.start(number, next, Scanner::Recall(number), &mut self.cx.outputs);
         }
     }
 
     /// It is known what is on disk: what memory has beyond that is brought, and then the slot is open.
     fn end_recall(&mut self, number: u16, now: Instant, now_ms: u64) {
-        let (me, base) = (self.me(), self.merge_base(number));
+        let (me, base) = (self.cx.me(), self.cx.scans.merge_base(number));
         let Some(lead) = self.seats.get_mut(&number).and_then(Seat::lead_mut) else { return };
         lead.recalls = false;
         let finds = std::mem::take(&mut lead.finds);
-        let (limits, alone) = (self.config.limits.clone(), self.is_alone(number));
+        let (limits, alone) = (self.cx.config.limits.clone(), self.is_alone(number));
         let rules = Rules { limits: &limits, storage: Ok(()), alone, remember: true, now, now_ms };
         for (oseq, frame) in (base + 1..).zip(finds) {
             let Some(Slot::Owner(book)) = self.slots.get_mut(&number) else { return };

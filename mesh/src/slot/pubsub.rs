@@ -9,7 +9,6 @@ mod subscription;
 mod unacked;
 mod volatile;
 
-pub(crate) use gaps::Gaps;
 pub(crate) use occupancy::Desk;
 pub use occupancy::News;
 pub(crate) use publish::count_from;

@@ -10,6 +10,7 @@ use bytes::Bytes;
 
 use super::{
     Answer, Ask, Found, Output, Slot, Slots, Want,
+    context::Due,
     log::{Book, Range, Reply, RoomFacts, RoomLog, Shards, assemble, from_memory},
     pubsub::Followed,
 };
@@ -114,7 +115,7 @@ impl Reading {
 impl Slots {
     /// A socket on `ask.shard` joins `room`. Answered by `Answer::Joined`.
     pub fn handle_join(&mut self, room: &RoomKey, want: Want, ask: Ask, now: Instant, now_ms: u64) {
-        let deadline = now + self.config.limits.patience_of(want);
+        let deadline = now + self.cx.config.limits.patience_of(want);
         self.join(room, PendingJoin::new(ask, want, deadline, false), now, now_ms);
     }
 
@@ -135,13 +136,13 @@ impl Slots {
 
     /// The last member on `shard` left `room`.
     pub fn handle_leave(&mut self, room: &RoomKey, shard: u8, now: Instant) {
-        let linger_until = now + self.config.limits.linger;
+        let linger_until = now + self.cx.config.limits.linger;
         let number = room.slot();
         match self.slots.get_mut(&number) {
             Some(Slot::Owner(owner)) => {
                 if let Some(room) = owner.rooms.get_mut(room) {
                     room.shards.remove(shard);
-                    self.due_leases.insert(number);
+                    self.cx.outputs.schedule(Due::Leases, number);
                 }
             }
             Some(Slot::Follower(follower)) => {
@@ -159,7 +160,7 @@ impl Slots {
 
     /// Somebody on `ask.shard` reads `room`. Answered by `Answer::History`.
     pub fn handle_history(&mut self, room: &RoomKey, want: Want, ask: Ask, now_ms: u64) {
-        let deadline = self.now.map(|now| now + self.config.limits.patience);
+        let deadline = self.cx.timers.now().map(|now| now + self.cx.config.limits.patience);
         self.read_page(room, PendingPage { ask, want, deadline }, now_ms);
     }
 
@@ -175,7 +176,7 @@ impl Slots {
         let parsed = match Request::decode(body) {
             Ok(Request::History { room, after, upto, of, count, newest, size, oldest_ms }) => {
                 RoomKey::from_bytes(Bytes::copy_from_slice(room)).map(|room| {
-                    let size = size.min(self.config.limits.kept(&room).size);
+                    let size = size.min(self.cx.config.limits.kept(&room).size);
                     let count = count.min(size);
                     (room, Range { after, upto, of, count, newest, size, oldest_ms })
                 })
@@ -183,12 +184,12 @@ impl Slots {
             Ok(Request::Presence { room }) => return self.handle_presence_request(request, room),
             Ok(Request::Copy { slot, after }) => return self.handle_copy_request(request, slot, after),
             Ok(Request::Seats { slot }) => {
-                return self.outputs.push_back(Output::Respond { request, body: self.seats(slot).encode() });
+                return self.cx.outputs.respond(request, self.seats(slot).encode());
             }
             Ok(Request::Figures | Request::Load | Request::Balance(_) | Request::Sockets { .. }) => None,
             Ok(Request::Facts { .. }) | Err(_) => None,
         };
-        let Some((room, range)) = parsed else { return self.respond(request, &Reply::Unavailable) };
+        let Some((room, range)) = parsed else { return self.cx.outputs.respond(request, Reply::Unavailable.encode()) };
         if !self.defers(room.slot(), || Early::Read(request, room.clone(), range)) {
             self.read_for(request, room, range);
         }
@@ -207,19 +208,19 @@ impl Slots {
 
     /// Another node is told that this one cannot say.
     pub(crate) fn cannot_read(&mut self, request: u64) {
-        self.respond(request, &Reply::Unavailable);
+        self.cx.outputs.respond(request, Reply::Unavailable.encode());
     }
 
     /// The store's answer; `None` = it could not read.
     pub fn handle_read(&mut self, read: u64, found: Option<Found>, now_ms: u64) {
         let Some(mut reading) = self.readings.remove(&read) else { return };
         let (Some(mut found), Some(facts)) = (found, reading.facts) else { return self.fail(&reading) };
-        if !self.disk.is_complete(reading.room.slot()) && self.has_replica_in_sync(reading.room.slot()) {
+        if !self.cx.disk.is_complete(reading.room.slot()) && self.has_replica_in_sync(reading.room.slot()) {
             // The store lost data and the slot is about to move to its replica, where a retry gets the whole answer.
             return self.fail(&reading);
         }
         let last = found.frames.last().map(|frame| frame.n);
-        let kept_ms = self.config.limits.kept(&reading.room).oldest_ms(now_ms);
+        let kept_ms = self.cx.config.limits.kept(&reading.room).oldest_ms(now_ms);
         reading.range.oldest_ms = reading.range.oldest_ms.max(kept_ms);
         found.expire(&reading.range);
         if let (true, true, Some(last)) = (found.more, found.frames.is_empty(), last) {
@@ -232,7 +233,7 @@ impl Slots {
 
     /// The owner's answer; `None` = it could not be asked.
     pub fn handle_fetched(&mut self, read: u64, body: Option<Bytes>, now_ms: u64) {
-        if let Some(now) = self.now
+        if let Some(now) = self.cx.timers.now()
             && self.handle_copied(read, body.as_ref(), now, now_ms)
         {
             return;
@@ -247,7 +248,7 @@ impl Slots {
 
     /// Answers from memory if it has everything, else starts reading.
     fn ask_room(&mut self, room: &RoomKey, asker: Asker, want: Want, now_ms: u64) {
-        let range = want.range(self.config.limits.open_to(want, room), now_ms);
+        let range = want.range(self.cx.config.limits.open_to(want, room), now_ms);
         let mut facts = None;
         let owner_says = matches!(asker, Asker::Page(..)) && self.reachable(room.slot()).is_some();
         if let Some((known, log)) = self.known(room) {
@@ -265,14 +266,13 @@ impl Slots {
     }
 
     /// Asks the owner for what a stream misses.
-    pub(crate) fn fetch_missing(&mut self, room: &RoomKey, range: Range) {
-        self.dispatch(Reading::new(room.clone(), Asker::Stream, range, None));
+    pub(crate) fn fetch_missing(&mut self, read: u64, room: &RoomKey, range: Range) {
+        self.dispatch_as(read, Reading::new(room.clone(), Asker::Stream, range, None));
     }
 
     /// Asks the store (when the slot is ours) or the owner.
-    fn dispatch(&mut self, reading: Reading) {
-        self.next_read += 1;
-        let (read, room) = (self.next_read, reading.room.clone());
+    fn dispatch_as(&mut self, read: u64, reading: Reading) {
+        let room = reading.room.clone();
         let Range { after, upto, of, count, newest, size, oldest_ms } = reading.range;
         let output = match self.slots.get(&room.slot()) {
             Some(Slot::Owner(owner)) => {
@@ -280,7 +280,7 @@ impl Slots {
                 Output::Read { read, room, after, upto, count, newest, size }
             }
             Some(Slot::Follower(follower)) => {
-                let owner = follower.owner.filter(|owner| self.links.contains(owner));
+                let owner = follower.owner.filter(|owner| self.cx.liveness.is_linked(*owner));
                 let Some(from) = owner else { return self.fail(&reading) };
                 let request =
                     Request::History { room: room.as_bytes(), after, upto, of, count, newest, size, oldest_ms };
@@ -288,7 +288,7 @@ impl Slots {
             }
             None => return self.fail(&reading),
         };
-        self.outputs.push_back(output);
+        self.cx.outputs.push_back(output);
         self.readings.insert(read, reading);
     }
 
@@ -296,7 +296,7 @@ impl Slots {
         match reading.asker {
             Asker::Join(join) => self.handle_join_found(reading, join, facts, found, now_ms),
             Asker::Page(..) => self.finish(&reading.room, reading.asker, facts, found, now_ms),
-            Asker::Peer(request) => self.respond(request, &Reply::Found(facts, found)),
+            Asker::Peer(request) => self.cx.outputs.respond(request, Reply::Found(facts, found).encode()),
             // A stream is filled by its owner, never from a store.
             Asker::Stream => self.fail(&reading),
         }
@@ -349,7 +349,7 @@ impl Slots {
 
     fn finish(&mut self, room: &RoomKey, asker: Asker, facts: RoomFacts, mut found: Found, now_ms: u64) {
         let Some(want) = asker.want() else { return };
-        let range = want.range(self.config.limits.open_to(want, room), now_ms);
+        let range = want.range(self.cx.config.limits.open_to(want, room), now_ms);
         found.expire(&range);
         let excess = found.frames.len().saturating_sub(range.count as usize);
         if range.newest && excess > 0 {
@@ -359,18 +359,14 @@ impl Slots {
         let mut history = assemble(want, range, facts, found);
         match asker {
             Asker::Join(PendingJoin { ask, present, .. }) => {
-                self.tell_gap(room);
+                self.cx.outputs.tell_gap(room);
                 history.members = present.then(|| self.presence.roster(room).members);
                 self.add_member_shard(room, ask.shard);
-                self.answer(ask, Answer::Joined(Ok(history)));
+                self.cx.outputs.answer(ask, Answer::Joined(Ok(history)));
             }
-            Asker::Page(page) => self.answer(page.ask, Answer::History(Ok(history))),
+            Asker::Page(page) => self.cx.outputs.answer(page.ask, Answer::History(Ok(history))),
             Asker::Peer(_) | Asker::Stream => {}
         }
-    }
-
-    pub(crate) fn respond(&mut self, request: u64, reply: &Reply) {
-        self.outputs.push_back(Output::Respond { request, body: reply.encode() });
     }
 
     /// Facts and memory of a room that is owned, or followed without a gap right now.
@@ -388,7 +384,7 @@ impl Slots {
     fn add_member_shard(&mut self, room: &RoomKey, shard: u8) {
         let shards: Option<&mut Shards> = match self.slots.get_mut(&room.slot()) {
             Some(Slot::Owner(owner)) => {
-                self.due_leases.insert(room.slot());
+                self.cx.outputs.schedule(Due::Leases, room.slot());
                 Some(&mut owner.room(room).shards)
             }
             Some(Slot::Follower(follower)) => follower.rooms.get_mut(room).map(|room| {
@@ -400,6 +396,11 @@ impl Slots {
         if let Some(shards) = shards {
             shards.insert(shard);
         }
+    }
+
+    fn dispatch(&mut self, reading: Reading) {
+        let read = self.cx.outputs.next_id();
+        self.dispatch_as(read, reading);
     }
 }
 

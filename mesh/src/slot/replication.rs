@@ -5,4 +5,4 @@ mod replica;
 
 #[cfg(fuzzing)]
 pub(crate) use backfill::assert_one_page;
-pub(crate) use backfill::{Offer, Requests, RoomsPage, Scanner, put_frame, take_frame};
+pub(crate) use backfill::{Offer, Requests, RoomsPage, put_frame, take_frame};

@@ -68,9 +68,9 @@ impl Slots {
                 Role::Copies(copy) => {
                     census.replica_in_sync += u32::from(copy.is_in_sync());
                     census.replica_syncing += u32::from(!copy.is_in_sync());
-                    census.single_copy += u32::from(self.is_gone(seat.term.triple.owner));
+                    census.single_copy += u32::from(self.cx.liveness.is_gone(seat.term.triple.owner));
                 }
-                Role::Watches(_) => census.witness += u32::from(seat.term.triple.witness == Some(self.me())),
+                Role::Watches(_) => census.witness += u32::from(seat.term.triple.witness == Some(self.cx.me())),
                 Role::Leads(_) => {}
             }
         }
@@ -80,21 +80,22 @@ impl Slots {
     /// What the cluster still needs from this shard. As slow as a census.
     pub fn handover(&self) -> Handover {
         let unreplicated = self.count_unreplicated();
-        let mut handover = Handover { held: unreplicated, at_risk: unreplicated, progress: self.progress.steps() };
+        let mut handover =
+            Handover { held: unreplicated, at_risk: unreplicated, progress: self.cx.stats.progress.steps() };
         for (number, seat) in &self.seats {
             let Triple { owner, replica, .. } = seat.term.triple;
             // A copy on another draining node may disappear together with this one.
-            let is_leaving = |life: Life| self.leaving.contains_key(&life.node);
+            let is_leaving = |life: Life| self.cx.liveness.leaving(life.node).is_some();
             let is_only_copy = match seat.role {
                 Role::Leads(_) => !self.has_replica_in_sync(*number) || replica.is_some_and(is_leaving),
                 // A former replica keeps its copy until the new one is in sync.
                 Role::Copies(_) | Role::Watches(Some(_)) => {
-                    self.is_gone(owner) || is_leaving(owner) || self.pasts.contains_key(number)
+                    self.cx.liveness.is_gone(owner) || is_leaving(owner) || self.pasts.contains_key(number)
                 }
                 Role::Watches(None) => continue,
             };
             handover.held += 1;
-            handover.at_risk += u32::from(is_only_copy && self.disk.holds(*number));
+            handover.at_risk += u32::from(is_only_copy && self.cx.disk.holds(*number));
         }
         handover
     }
@@ -107,23 +108,24 @@ impl Slots {
         seat.term
             .triple
             .replica
-            .is_some_and(|replica| !self.is_gone(replica) && !self.stores.peer_has_failed(replica.node))
+            .is_some_and(|replica| !self.cx.liveness.is_gone(replica) && !self.cx.stores.peer_has_failed(replica.node))
     }
 
     /// Whether this node owns the slot, and both its own store and its replica have all of it.
     pub(crate) fn has_two_copies(&self, number: u16) -> bool {
-        self.has_replica_in_sync(number) && self.disk.is_complete(number) && !self.stores.has_failed()
+        self.has_replica_in_sync(number) && self.cx.disk.is_complete(number) && !self.cx.stores.has_failed()
     }
 
     /// Counts the slots in which this node has no role, and whose frames on its disk are not known to be in an owner's log.
     fn count_unreplicated(&self) -> u32 {
         let is_unreplicated = |(number, seat): &(&u16, &Seat)| {
-            let in_log = || self.disk.prefix(**number, seat.term.id.lineage).is_some() && !self.is_ownerless(**number);
-            matches!(seat.role, Role::Watches(None)) && self.disk.holds(**number) && !in_log()
+            let in_log =
+                || self.cx.disk.prefix(**number, seat.term.id.lineage).is_some() && !self.is_ownerless(**number);
+            matches!(seat.role, Role::Watches(None)) && self.cx.disk.holds(**number) && !in_log()
         };
         let is_unopened =
             |number: &u16| !self.seats.contains_key(number) && !matches!(self.slots.get(number), Some(Slot::Owner(_)));
-        let dormant = self.dormant.slots().filter(|number| self.disk.lists(*number) && is_unopened(number));
+        let dormant = self.dormant.slots().filter(|number| self.cx.disk.lists(*number) && is_unopened(number));
         u32::try_from(self.seats.iter().filter(is_unreplicated).count() + dormant.count()).unwrap_or(u32::MAX)
     }
 

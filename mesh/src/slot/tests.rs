@@ -4,14 +4,20 @@
 //! Invariants checked by `World::check` after every story: a member sees rising `n` of one lineage, nothing twice, and
 //! nothing missing that it was not told of.
 
-use std::{collections::BTreeMap, time::Duration};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+    time::{Duration, Instant},
+};
 
+use bytes::Bytes;
 use bytestring::ByteString;
 
-use super::*;
+use super::{context::lane_of, *};
 use crate::{
-    View,
-    wire::message::{Control, FLAG_VOLATILE},
+    NodeId, Table, View,
+    room::RoomKey,
+    wire::message::{Control, FLAG_VOLATILE, Frame, Refusal},
 };
 
 mod census;

@@ -3,46 +3,38 @@
 //! Invariants: one deadline for all (`poll_timeout`), none is cancelled; a tick touches only slots where something waits,
 //! and one sixteenth of the others per second.
 
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
 use super::{
-    Answer, Ask, Slot, Slots, lane_of,
+    Answer, Ask, Slot, Slots,
+    context::{RETRY, Sweep, lane_of},
     log::UNREACHABLE,
     pubsub::{Follower, expire_leases},
     read::PendingJoin,
 };
 use crate::{room::RoomKey, wire::message::Control};
 
-/// How soon what waits in a slot is looked at again.
-const RETRY: Duration = Duration::from_millis(250);
-/// How often a share of the slots is swept.
-const SWEEP: Duration = Duration::from_secs(1);
-/// Shares of the slots; all are swept once in so many seconds.
-const SWEEP_TURNS: u16 = 16;
-
 impl Slots {
     /// When `handle_timeout` wants to be called.
     pub fn poll_timeout(&self) -> Option<Instant> {
-        let retries = self.attention.iter().filter_map(|number| match self.slots.get(number) {
+        let retries = self.cx.timers.retries().filter_map(|number| match self.slots.get(&number) {
             Some(Slot::Follower(follower)) => follower.retry_at,
             Some(Slot::Owner(_)) | None => None,
         });
-        let others = [self.sweep_at, self.presence.poll_timeout(), self.tick_timeout(), self.pace.poll_timeout()];
+        let others = [self.cx.timers.poll_timeout(), self.presence.poll_timeout(), self.cx.pace.poll_timeout()];
         retries.chain(others.into_iter().flatten()).min()
     }
 
     /// Does what is due.
     pub fn handle_timeout(&mut self, now: Instant, now_ms: u64) {
         self.tick(now, now_ms);
-        let numbers: Vec<u16> = self.attention.iter().copied().collect();
+        let numbers: Vec<u16> = self.cx.timers.retries().collect();
         for number in numbers {
             self.retry(number, now, now_ms);
         }
         self.wake_presence(now, now_ms);
-        if self.sweep_at.is_none_or(|at| at <= now) {
-            self.sweep_at = Some(now + SWEEP);
-            self.sweep_turn = (self.sweep_turn + 1) % SWEEP_TURNS;
-            self.sweep(now, now_ms);
+        if let Some(sweep) = self.cx.timers.begin_sweep(self.cx.config.shards, now) {
+            self.sweep(sweep, now, now_ms);
             self.tell_resync();
         }
     }
@@ -51,18 +43,13 @@ impl Slots {
     pub(crate) fn attend(&mut self, number: u16, now: Instant) {
         if let Some(Slot::Follower(follower)) = self.slots.get_mut(&number) {
             follower.retry_at.get_or_insert(now + RETRY);
-            self.attention.insert(number);
+            self.cx.timers.add_retry(number);
         }
-    }
-
-    /// Makes sure the next sweep comes.
-    pub(crate) fn sweep_soon(&mut self, now: Instant) {
-        self.sweep_at.get_or_insert(now + RETRY);
     }
 
     fn retry(&mut self, number: u16, now: Instant, now_ms: u64) {
         let Some(Slot::Follower(follower)) = self.slots.get_mut(&number) else {
-            self.attention.remove(&number);
+            self.cx.timers.remove_retry(number);
             return;
         };
         if follower.retry_at.is_some_and(|at| at > now) {
@@ -74,11 +61,11 @@ impl Slots {
         let asking = follower.due_to_ask(all, now);
         follower.retry_at = None;
         for (ask, answer) in given_up {
-            self.answer(ask, answer);
+            self.cx.outputs.answer(ask, answer);
         }
         for room in dropped {
             if let Some((owner, _)) = self.reachable(number) {
-                self.send(owner, number, Control::InterestDrop { room: room.as_bytes() }.encode());
+                self.cx.send(owner, number, Control::InterestDrop { room: room.as_bytes() }.encode());
             }
         }
         for room in asking {
@@ -101,31 +88,29 @@ impl Slots {
             }
             Some(Slot::Owner(_)) | None => false,
         };
-        self.attention.remove(&number);
+        self.cx.timers.remove_retry(number);
         if waiting {
             self.attend(number, now);
         }
     }
 
-    fn sweep(&mut self, now: Instant, now_ms: u64) {
-        let turn = self.sweep_turn;
-        let shards = u16::from(self.config.shards.max(1));
+    fn sweep(&mut self, sweep: Sweep, now: Instant, now_ms: u64) {
         for (number, slot) in &mut self.slots {
             match slot {
-                _ if (number / shards) % SWEEP_TURNS != turn => {}
-                Slot::Owner(owner) => owner.sweep(&self.config.limits, now, now_ms),
+                _ if !sweep.includes(*number) => {}
+                Slot::Owner(owner) => owner.sweep(&self.cx.config.limits, now, now_ms),
                 Slot::Follower(follower) => expire_leases(&mut follower.leases, now),
             }
         }
-        self.tell_digests(|number| (number / shards) % SWEEP_TURNS == turn);
+        self.tell_digests(|number| sweep.includes(number));
     }
 
     /// Peers that lost frames are told in the lane that was full, until one telling gets through.
     fn tell_resync(&mut self) {
-        let (shard, of) = (self.config.shard, self.config.shards);
-        for (node, lane) in std::mem::take(&mut self.resync) {
-            self.send(node, u16::from(lane), Control::Resync { shard, of, lane }.encode());
-            self.send_store_state(node, u16::from(lane));
+        let (shard, of) = (self.cx.config.shard, self.cx.config.shards);
+        for (node, lane) in self.cx.pace.take_overflows() {
+            self.cx.send(node, u16::from(lane), Control::Resync { shard, of, lane }.encode());
+            self.cx.send_store_state(node, u16::from(lane));
             // A new term may have been among what was lost, and then it follows somebody who leads no more.
             self.say_terms(node, |number| lane_of(number) == lane);
         }

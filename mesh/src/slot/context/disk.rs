@@ -10,11 +10,17 @@ use std::{collections::BTreeMap, sync::Arc};
 
 use bytes::{Buf, BufMut, Bytes};
 
-use super::outputs::Effects;
+use super::outputs::Outputs;
 use crate::{
     SLOTS,
-    slot::{Effect, Output},
-    wire::{message::Frame, triple::Known},
+    slot::{
+        Effect, Output,
+        log::{Book, Starts},
+    },
+    wire::{
+        message::Frame,
+        triple::{Known, TermId},
+    },
 };
 
 /// First byte of a marker: `version u8 | lineage u64 | complete through u64, all ones = no holes`.
@@ -37,6 +43,8 @@ struct Entry {
     content: Content,
     /// The highest offset stored; 0 = none.
     last: u64,
+    /// The highest offset known to have been used in the slot, even if the store no longer holds it.
+    head: u64,
 }
 
 /// The content of the store, by slot.
@@ -47,19 +55,22 @@ impl Disk {
     /// A store of which only the highest offset that each slot ever had is known.
     pub(crate) fn new(heads: &BTreeMap<u16, u64>) -> Disk {
         let entry = |slot| {
-            heads.get(&slot).map_or_else(Entry::default, |last| Entry { content: Content::Unlisted, last: *last })
+            heads.get(&slot).map_or_else(Entry::default, |last| Entry {
+                content: Content::Unlisted,
+                last: *last,
+                head: *last,
+            })
         };
         Disk((0..SLOTS).map(entry).collect())
     }
 
-    /// A store that listed its slots, each with its highest offset and its marker.
-    pub(crate) fn listed<'a>(slots: impl Iterator<Item = (u16, u64, Option<&'a Bytes>)>) -> Disk {
-        let mut disk = Disk::new(&BTreeMap::new());
+    /// Replaces the content with what the store listed: its slots, each with its highest offset and its marker.
+    pub(crate) fn list<'a>(&mut self, slots: impl Iterator<Item = (u16, u64, Option<&'a Bytes>)>) {
+        self.0.iter_mut().for_each(|entry| *entry = Entry { head: entry.head, ..Entry::default() });
         for (slot, last, marker) in slots {
             let content = marker.and_then(|marker| decode(marker)).unwrap_or_default();
-            disk.update(slot, |entry| *entry = Entry { content, last });
+            self.update(slot, |entry| (entry.content, entry.last) = (content, last));
         }
-        disk
     }
 
     /// The highest offset stored; 0 = none.
@@ -91,7 +102,7 @@ impl Disk {
 
     /// If all stored frames belong to the log of `lineage`: the offset up to which none is missing.
     pub(crate) fn prefix(&self, slot: u16, lineage: u64) -> Option<u64> {
-        let Entry { content, last } = self.entry(slot);
+        let Entry { content, last, .. } = self.entry(slot);
         match content {
             Content::Log { lineage: stored, hole } if stored == lineage => Some(hole.unwrap_or(last)),
             Content::Log { .. } | Content::Unmarked | Content::Unlisted => None,
@@ -100,42 +111,44 @@ impl Disk {
 
     /// Assigns the stored frames to the log of `lineage` if that log, which has the `known` frames of earlier lineages, contains
     /// them all. Returns whether they belong to that log now.
-    pub(crate) fn adopt(&mut self, slot: u16, lineage: u64, known: &Known, effects: &mut Effects) -> bool {
-        let Entry { content: Content::Log { lineage: stored, hole }, last } = self.entry(slot) else { return false };
+    pub(crate) fn adopt(&mut self, slot: u16, lineage: u64, known: &Known, outputs: &mut Outputs) -> bool {
+        let Entry { content: Content::Log { lineage: stored, hole }, last, .. } = self.entry(slot) else {
+            return false;
+        };
         let contained = stored == lineage || known.iter().any(|(of, end)| *of == stored && last <= *end);
         if contained {
-            self.mark(slot, lineage, hole, effects);
+            self.mark(slot, lineage, hole, outputs);
         }
         contained
     }
 
     /// Records that the store holds the log of `lineage`, and that frames may be missing after `hole`.
-    pub(crate) fn mark(&mut self, slot: u16, lineage: u64, hole: Option<u64>, effects: &mut Effects) {
+    pub(crate) fn mark(&mut self, slot: u16, lineage: u64, hole: Option<u64>, outputs: &mut Outputs) {
         let content = Content::Log { lineage, hole };
         if self.entry(slot).content != content {
             self.update(slot, |entry| entry.content = content);
-            effects.push(Effect::Mark { slot, marker: encode(lineage, hole) });
+            outputs.push(Effect::Mark { slot, marker: encode(lineage, hole) });
         }
     }
 
-    pub(crate) fn append(&mut self, frame: Arc<Frame>, bytes: Bytes, effects: &mut Effects) {
+    pub(crate) fn append(&mut self, frame: Arc<Frame>, bytes: Bytes, outputs: &mut Outputs) {
         self.update(frame.slot, |entry| entry.last = entry.last.max(frame.n));
-        effects.push_back(Output::Append { frame, bytes });
+        outputs.push_back(Output::Append { frame, bytes });
     }
 
     /// Removes the frames and the marker of a slot.
-    pub(crate) fn forget(&mut self, slot: u16, effects: &mut Effects) {
-        self.update(slot, |entry| *entry = Entry::default());
-        effects.push_back(Output::Forget { slot });
+    pub(crate) fn forget(&mut self, slot: u16, outputs: &mut Outputs) {
+        self.update(slot, |entry| *entry = Entry { head: entry.head.max(entry.last), ..Entry::default() });
+        outputs.push_back(Output::Forget { slot });
     }
 
     /// The store lost an unknown part of its content: any frame of any slot may be missing.
-    pub(crate) fn lose(&mut self, effects: &mut Effects) {
+    pub(crate) fn lose(&mut self, outputs: &mut Outputs) {
         for slot in 0..SLOTS {
             if let Content::Log { lineage, .. } = self.entry(slot).content {
                 // The stored marker may be gone too, so it is written even if it was the same.
                 self.update(slot, |entry| entry.content = Content::Unmarked);
-                self.mark(slot, lineage, Some(0), effects);
+                self.mark(slot, lineage, Some(0), outputs);
             }
         }
     }
@@ -148,6 +161,22 @@ impl Disk {
         if let Some(entry) = self.0.get_mut(usize::from(slot)) {
             change(entry);
         }
+    }
+
+    /// Offsets up to `n` were used in the slot: a new lineage here counts on from there.
+    pub(crate) fn note_head(&mut self, slot: u16, n: u64) {
+        self.update(slot, |entry| entry.head = entry.head.max(n));
+    }
+
+    /// A book of nothing that goes on behind all that the store ever held.
+    pub(crate) fn blank(&self, number: u16, id: TermId) -> Book {
+        let last = self.last(number);
+        let head = self.entry(number).head.max(last);
+        let mut book = Book::new(id, head, TermId::default());
+        if let Some(lineage) = self.complete_log(number).filter(|_| last > 0) {
+            book.starts = Starts::stored(lineage, last, head);
+        }
+        book
     }
 }
 
@@ -169,7 +198,9 @@ mod tests {
     use super::*;
 
     fn restarted(last: u64, marker: &Bytes) -> Disk {
-        Disk::listed([(3, last, Some(marker))].into_iter())
+        let mut disk = Disk::new(&BTreeMap::new());
+        disk.list([(3, last, Some(marker))].into_iter());
+        disk
     }
 
     #[test]
@@ -183,12 +214,12 @@ mod tests {
 
     #[test]
     fn a_later_lineage_adopts_only_a_disk_that_its_log_contains() {
-        let (mut effects, mut known) = (Effects::default(), Known::default());
+        let (mut outputs, mut known) = (Outputs::default(), Known::default());
         known[0] = (7, 89);
         let mut disk = restarted(90, &encode(7, None));
-        assert!(!disk.adopt(3, 8, &known, &mut effects) && effects.is_empty());
+        assert!(!disk.adopt(3, 8, &known, &mut outputs) && outputs.is_empty());
         known[0] = (7, 90);
-        assert!(disk.adopt(3, 8, &known, &mut effects));
-        assert_eq!((disk.prefix(3, 8), effects.len()), (Some(90), 1));
+        assert!(disk.adopt(3, 8, &known, &mut outputs));
+        assert_eq!((disk.prefix(3, 8), outputs.len()), (Some(90), 1));
     }
 }

@@ -5,12 +5,13 @@
 
 use std::{
     cmp::Reverse,
-    collections::BTreeSet,
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
     time::{Duration, Instant},
 };
 
 use crate::{
-    LANES, MemberState, NodeId, View,
+    LANES, MemberState, NodeId, Table, View,
     slot::Slots,
     wire::{
         message::Control,
@@ -18,18 +19,110 @@ use crate::{
     },
 };
 
-/// How often this node says that it lives.
-const BEAT: Duration = Duration::from_millis(250);
-/// Timers that come later than this say that this node slept.
-const LATE: Duration = Duration::from_millis(500);
 /// Who was heard this lately may get a seat.
 pub(crate) const HEARD: Duration = Duration::from_millis(700);
 /// How long slots that nobody is known to lead wait for nodes that may know better (`semantics.md` 3, cold start).
 const COLD: Duration = Duration::from_secs(5);
 
 impl Slots {
+    /// The seats of a slot that this node opens. The replica is a node with a working store, preferably the one that already
+    /// holds the most of the slot.
+    pub(crate) fn seats_for(&self, number: u16, now: Instant) -> Triple {
+        let mut others = self.cx.liveness.candidates(number, now);
+        others.sort_by_key(|life| {
+            (self.cx.stores.peer_has_failed(life.node), Reverse(self.dormant.last_on(number, life.node)))
+        });
+        Triple { owner: self.cx.me(), replica: others.first().copied(), witness: others.get(1).copied() }
+    }
+
+    /// Call this before [`Slots::handle_timeout`], with the bytes received from each peer so far. A peer's heartbeats may be queued
+    /// behind a large frame, so any bytes from it count as one.
+    pub fn look_at_traffic(&mut self, received: impl Fn(NodeId) -> u64, now: Instant) {
+        self.cx.liveness.note_traffic(received, now);
+    }
+
+    /// A peer hears which terms of those slots we have a part in.
+    pub(crate) fn say_terms(&mut self, node: NodeId, meant: impl Fn(u16) -> bool) {
+        let me = self.cx.me();
+        let mine: Vec<(u16, Say)> = self
+            .seats
+            .iter()
+            .filter(|(number, seat)| meant(**number) && seat.term.triple.has(me))
+            .map(|(number, seat)| (*number, Say::Exists(seat.term)))
+            .collect();
+        for (number, say) in mine {
+            self.cx.say_to(number, node, say);
+        }
+        // The witness may have missed that it can drop its copy.
+        let witnessed = self.seats.iter_mut().filter(|(number, seat)| {
+            meant(**number) && seat.term.triple.witness.is_some_and(|witness| witness.node == node)
+        });
+        witnessed.filter_map(|(_, seat)| seat.copy_mut()).for_each(|copy| copy.told = false);
+        self.advertise(node, meant);
+    }
+
+    /// A peer that is linked anew hears of all, and when that is all.
+    pub(crate) fn tell_terms(&mut self, node: NodeId) {
+        for lane in 0..LANES {
+            self.cx.send_store_state(node, u16::from(lane));
+        }
+        self.say_terms(node, |_| true);
+        let (shard, of) = (self.cx.config.shard, self.cx.config.shards);
+        for lane in 0..LANES {
+            self.cx.send(node, u16::from(lane), Control::Told { shard, of, lane }.encode());
+        }
+    }
+}
+
+/// Cluster membership, links and failure detection, as one shard sees them.
+#[derive(Debug)]
+pub(crate) struct Liveness {
+    me: Life,
+    /// The ring of the latest view; `None` on a node without a mesh.
+    table: Option<Arc<Table>>,
+    /// The process at the other end of each link.
+    links: BTreeMap<NodeId, u64>,
+    /// Those that own slots, and those that go: their generations.
+    members: BTreeMap<NodeId, u64>,
+    leaving: BTreeMap<NodeId, u64>,
+    /// When each peer was heard last.
+    heard: BTreeMap<NodeId, Instant>,
+    /// Bytes received from each peer at the last look.
+    received: BTreeMap<NodeId, u64>,
+    /// Which shards of each peer have told their terms in which lanes, and how many shards it has.
+    told: BTreeMap<NodeId, (BTreeSet<(u8, u8)>, u8)>,
+    /// Everybody that could know of a slot's term has said so, or had its time.
+    settled: bool,
+    unsettled_since: Option<Instant>,
+    /// When the first view came, and whether that was a moment ago.
+    viewed_at: Option<Instant>,
+    young: bool,
+    /// How long the node counts as just started after its first view.
+    startup: Duration,
+}
+
+impl Liveness {
+    pub(crate) fn new(me: Life, startup: Duration) -> Liveness {
+        Liveness {
+            me,
+            table: None,
+            links: BTreeMap::new(),
+            members: BTreeMap::new(),
+            leaving: BTreeMap::new(),
+            heard: BTreeMap::new(),
+            received: BTreeMap::new(),
+            told: BTreeMap::new(),
+            settled: false,
+            unsettled_since: None,
+            viewed_at: None,
+            young: true,
+            startup,
+        }
+    }
+
     /// Takes over who is in the cluster.
     pub(crate) fn note_view(&mut self, view: &View, now: Instant) {
+        self.table = Some(view.table.clone());
         self.members = view.members.iter().map(|member| (member.node, member.generation)).collect();
         let draining = view.outside.iter().filter(|member| match member.state {
             MemberState::Draining | MemberState::Alive | MemberState::Suspect => true,
@@ -39,16 +132,113 @@ impl Slots {
         self.look_settled(now);
     }
 
+    /// Records a link to this generation of `node`. A new link counts as a heartbeat.
+    pub(crate) fn link_up(&mut self, node: NodeId, generation: u64, now: Instant) {
+        self.links.insert(node, generation);
+        self.note_heard(node, now);
+    }
+
+    /// Removes the link. The peer has to send its terms again on the next one.
+    pub(crate) fn link_down(&mut self, node: NodeId) {
+        self.links.remove(&node);
+        self.told.remove(&node);
+    }
+
+    /// Something came from that node.
+    pub(crate) fn note_heard(&mut self, node: NodeId, now: Instant) {
+        self.heard.insert(node, now);
+    }
+
+    /// Counts any bytes from a linked peer as a heartbeat. `received` returns the total so far.
+    pub(crate) fn note_traffic(&mut self, received: impl Fn(NodeId) -> u64, now: Instant) {
+        for node in self.links.keys() {
+            let bytes = received(*node);
+            if self.received.insert(*node, bytes).is_some_and(|before| before < bytes) {
+                self.heard.insert(*node, now);
+            }
+        }
+    }
+
+    /// Restarts every failure timeout. After a pause of this node, the silence of its peers proves nothing.
+    pub(crate) fn reset_timeouts(&mut self, now: Instant) {
+        self.heard.values_mut().for_each(|heard| *heard = now);
+    }
+
+    /// A peer has said all that one of its shards knows, in that lane.
+    pub(crate) fn handle_told(&mut self, from: NodeId, (shard, of): (u8, u8), lane: u8, now: Instant) {
+        let (told, shards) = self.told.entry(from).or_default();
+        *shards = of;
+        told.insert((shard, lane));
+        self.look_settled(now);
+    }
+
+    /// Whether everybody that lives has said which slots are led, or had long enough to.
+    pub(crate) fn look_settled(&mut self, now: Instant) {
+        let me = self.me.node;
+        let since = *self.viewed_at.get_or_insert(now);
+        self.young &= now < since + self.startup;
+        let others: Vec<NodeId> =
+            self.members.keys().chain(self.leaving.keys()).copied().filter(|node| *node != me).collect();
+        let told = others.iter().all(|node| self.has_told(*node));
+        // Who is reached and is in no view yet would begin what this node begins.
+        let strangers = self.young && self.links.keys().any(|node| !others.contains(node));
+        if told && !strangers && (!others.is_empty() || !self.young) {
+            self.unsettled_since = None;
+            self.settled = true;
+            return;
+        }
+        let since = *self.unsettled_since.get_or_insert(now);
+        self.settled = !self.young && since + COLD <= now;
+    }
+
+    pub(crate) fn table(&self) -> Option<&Arc<Table>> {
+        self.table.as_ref()
+    }
+
+    pub(crate) fn is_linked(&self, node: NodeId) -> bool {
+        self.links.contains_key(&node)
+    }
+
+    /// The peers that have a link, in order.
+    pub(crate) fn linked(&self) -> impl ExactSizeIterator<Item = NodeId> {
+        self.links.keys().copied()
+    }
+
+    /// The incarnation at the other end of the link to `node`.
+    pub(crate) fn linked_life(&self, node: NodeId) -> Option<Life> {
+        self.links.get(&node).map(|generation| Life { node, generation: *generation })
+    }
+
+    /// Whether a link leads to exactly this incarnation.
+    pub(crate) fn reaches(&self, life: Life) -> bool {
+        self.links.get(&life.node) == Some(&life.generation)
+    }
+
+    /// Whether this incarnation is in the ring of the latest view.
+    pub(crate) fn is_member(&self, life: Life) -> bool {
+        self.members.get(&life.node) == Some(&life.generation)
+    }
+
+    /// The incarnation of `node`, if that node is in the cluster but outside the ring.
+    pub(crate) fn leaving(&self, node: NodeId) -> Option<Life> {
+        self.leaving.get(&node).map(|generation| Life { node, generation: *generation })
+    }
+
+    /// Whether a frame or heartbeat arrived from `node` within [`HEARD`].
+    pub(crate) fn is_responsive(&self, node: NodeId, now: Instant) -> bool {
+        self.heard.get(&node).is_some_and(|at| *at + HEARD > now)
+    }
+
     /// The generation of the node's process that is known now; `None` = it is not in the cluster.
-    fn generation(&self, node: NodeId) -> Option<u64> {
-        let linked = self.generations.get(&node);
+    pub(crate) fn generation(&self, node: NodeId) -> Option<u64> {
+        let linked = self.links.get(&node);
         linked.or_else(|| self.members.get(&node)).or_else(|| self.leaving.get(&node)).copied()
     }
 
     /// This life is over, or the cluster says so.
     pub(crate) fn is_gone(&self, life: Life) -> bool {
-        if life.node == self.config.node {
-            return life.generation != self.config.generation;
+        if life.node == self.me.node {
+            return life.generation != self.me.generation;
         }
         // Who has just started may not know everybody yet.
         self.generation(life.node).map_or(!self.young, |known| known > life.generation)
@@ -64,107 +254,26 @@ impl Slots {
         let ring = self.table.iter().flat_map(|table| table.triple(number)).flatten();
         let mut nodes: Vec<NodeId> = Vec::new();
         for node in ring.chain(self.members.keys().copied()) {
-            if node != self.config.node && !nodes.contains(&node) {
+            if node != self.me.node && !nodes.contains(&node) {
                 nodes.push(node);
             }
         }
         let lives = nodes.into_iter().filter_map(|node| {
-            let generation = *self.generations.get(&node)?;
-            let life = Life { node, generation };
+            let life = self.linked_life(node)?;
             let heard = self.members.contains_key(&node) && !self.is_silent(life, HEARD, now);
             heard.then_some(life)
         });
         lives.collect()
     }
 
-    /// The seats of a slot that this node opens. The replica is a node with a working store, preferably the one that already
-    /// holds the most of the slot.
-    pub(crate) fn seats_for(&self, number: u16, now: Instant) -> Triple {
-        let mut others = self.candidates(number, now);
-        others.sort_by_key(|life| {
-            (self.stores.peer_has_failed(life.node), Reverse(self.dormant.last_on(number, life.node)))
-        });
-        Triple { owner: self.me(), replica: others.first().copied(), witness: others.get(1).copied() }
-    }
-
     /// Whether this node is draining and no other member is reachable, as when the whole cluster shuts down. Then no slot changes
     /// its term, so that each owner and its replica save the same one.
     pub(crate) fn is_stopping(&self, now: Instant) -> bool {
-        let is_heard = |node: &NodeId| self.heard.get(node).is_some_and(|at| *at + HEARD > now);
-        self.is_draining() && !self.members.keys().any(is_heard)
+        self.is_draining() && !self.members.keys().any(|node| self.is_responsive(*node, now))
     }
 
     pub(crate) fn is_draining(&self) -> bool {
-        !self.members.contains_key(&self.config.node)
-    }
-
-    /// Something came from that node.
-    pub(crate) fn note_heard(&mut self, node: NodeId, now: Instant) {
-        self.heard.insert(node, now);
-    }
-
-    /// Call this before [`Slots::handle_timeout`], with the bytes received from each peer so far. A peer's heartbeats may be queued
-    /// behind a large frame, so any bytes from it count as one.
-    pub fn look_at_traffic(&mut self, received: impl Fn(NodeId) -> u64, now: Instant) {
-        for node in &self.links {
-            let bytes = received(*node);
-            if self.received.insert(*node, bytes).is_some_and(|before| before < bytes) {
-                self.heard.insert(*node, now);
-            }
-        }
-    }
-
-    /// The timers came. If they are late, the silence of others says nothing.
-    pub(crate) fn note_tick(&mut self, now: Instant) {
-        if self.ticked.replace(now).is_some_and(|before| before + LATE < now) {
-            self.heard.values_mut().for_each(|heard| *heard = now);
-        }
-        if self.beat_at.is_none_or(|at| at <= now) {
-            self.beat_at = Some(now + BEAT);
-            for node in self.links.clone() {
-                self.send(node, u16::from(self.config.shard), Control::Beat.encode());
-            }
-        }
-    }
-
-    /// A peer hears which terms of those slots we have a part in.
-    pub(crate) fn say_terms(&mut self, node: NodeId, meant: impl Fn(u16) -> bool) {
-        let me = self.me();
-        let mine: Vec<(u16, Say)> = self
-            .seats
-            .iter()
-            .filter(|(number, seat)| meant(**number) && seat.term.triple.has(me))
-            .map(|(number, seat)| (*number, Say::Exists(seat.term)))
-            .collect();
-        for (number, say) in mine {
-            self.say_to(number, node, say);
-        }
-        // The witness may have missed that it can drop its copy.
-        let witnessed = self.seats.iter_mut().filter(|(number, seat)| {
-            meant(**number) && seat.term.triple.witness.is_some_and(|witness| witness.node == node)
-        });
-        witnessed.filter_map(|(_, seat)| seat.copy_mut()).for_each(|copy| copy.told = false);
-        self.advertise(node, meant);
-    }
-
-    /// A peer that is linked anew hears of all, and when that is all.
-    pub(crate) fn tell_terms(&mut self, node: NodeId) {
-        for lane in 0..LANES {
-            self.send_store_state(node, u16::from(lane));
-        }
-        self.say_terms(node, |_| true);
-        let (shard, of) = (self.config.shard, self.config.shards);
-        for lane in 0..LANES {
-            self.send(node, u16::from(lane), Control::Told { shard, of, lane }.encode());
-        }
-    }
-
-    /// A peer has said all that one of its shards knows, in that lane.
-    pub(crate) fn handle_told(&mut self, from: NodeId, (shard, of): (u8, u8), lane: u8, now: Instant) {
-        let (told, shards) = self.told.entry(from).or_default();
-        *shards = of;
-        told.insert((shard, lane));
-        self.look_settled(now);
+        !self.members.contains_key(&self.me.node)
     }
 
     pub(crate) fn has_told(&self, node: NodeId) -> bool {
@@ -172,22 +281,23 @@ impl Slots {
         self.told.get(&node).is_some_and(complete)
     }
 
-    /// Whether everybody that lives has said which slots are led, or had long enough to.
-    pub(crate) fn look_settled(&mut self, now: Instant) {
-        let me = self.config.node;
-        let since = *self.viewed_at.get_or_insert(now);
-        self.young &= now < since + self.config.limits.cold;
-        let others: Vec<NodeId> =
-            self.members.keys().chain(self.leaving.keys()).copied().filter(|node| *node != me).collect();
-        let told = others.iter().all(|node| self.has_told(*node));
-        // Who is reached and is in no view yet would begin what this node begins.
-        let strangers = self.young && self.links.iter().any(|node| !others.contains(node));
-        if told && !strangers && (!others.is_empty() || !self.young) {
-            self.unsettled_since = None;
-            self.settled = true;
-            return;
-        }
-        let since = *self.unsettled_since.get_or_insert(now);
-        self.settled = !self.young && since + COLD <= now;
+    /// Whether every peer has sent its terms, or the wait for them has timed out.
+    pub(crate) fn is_settled(&self) -> bool {
+        self.settled
+    }
+
+    /// Whether the cluster has other members, and all of them have sent their terms.
+    pub(crate) fn knows_all_terms(&self) -> bool {
+        self.members.keys().any(|node| *node != self.me.node) && self.unsettled_since.is_none()
+    }
+
+    /// Whether this node has just started, and may not know all its peers yet.
+    pub(crate) fn is_starting(&self) -> bool {
+        self.young
+    }
+
+    #[cfg(test)]
+    pub(crate) fn has_members(&self) -> bool {
+        !self.members.is_empty()
     }
 }

@@ -1,28 +1,63 @@
-//! The ordered queue of everything that the driver has to do for a shard's slots.
+//! The ordered queue of effects for the driver, and the messages that are held back to be sent as one.
+//!
+//! Acknowledgements, commit notices and lease updates are sent once per slot at the end of a turn. Gap notices (`room:gap`) are
+//! coalesced too: a merge may add hundreds of frames that members must not receive again, and one notice covers them all.
+//!
+//! Invariants: a member receives a gap notice before any later frame of the room; a gap notice waits for one tick at most.
 
-use std::collections::VecDeque;
+use std::{
+    collections::{BTreeMap, BTreeSet, VecDeque},
+    sync::Arc,
+};
 
-use crate::slot::{Effect, Output};
+use bytes::Bytes;
 
-/// Effects that the driver has not polled yet, oldest first.
+use crate::{
+    NodeId,
+    room::RoomKey,
+    slot::{Answer, Ask, Effect, Output, Stamp, log::Shards},
+    wire::message::Frame,
+};
+
+/// A message that is sent at most once per slot, at the end of a turn.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum Due {
+    /// The acknowledgement from a replica or witness to the owner.
+    Ack,
+    /// The committed offset, from the owner to its replica.
+    Commit,
+    /// Changes in the subscribers of the slot's rooms, from the owner to the holders of leases.
+    Leases,
+}
+
+/// Everything that a shard's slots have produced and the driver has not polled yet.
 #[derive(Debug, Default)]
-pub(crate) struct Effects(VecDeque<Effect>);
+pub(crate) struct Outputs {
+    /// Oldest first.
+    queue: VecDeque<Effect>,
+    /// For each kind of [`Due`] message, the slots that have to send one.
+    due: [BTreeSet<u16>; 3],
+    /// Gap notices that are held back: the shards to notify, and the position at which the room continues.
+    gaps: BTreeMap<RoomKey, (Shards, Stamp)>,
+    /// The id of the last request to the store or to a peer.
+    last_id: u64,
+}
 
-impl Effects {
+impl Outputs {
     pub(crate) fn push_back(&mut self, output: Output) {
         self.push(Effect::Output(output));
     }
 
     pub(crate) fn extend(&mut self, outputs: impl Iterator<Item = Output>) {
-        self.0.extend(outputs.map(Effect::Output));
+        self.queue.extend(outputs.map(Effect::Output));
     }
 
     pub(crate) fn push(&mut self, effect: Effect) {
-        self.0.push_back(effect);
+        self.queue.push_back(effect);
     }
 
     pub(crate) fn pop(&mut self) -> Option<Effect> {
-        self.0.pop_front()
+        self.queue.pop_front()
     }
 
     /// Removes the first request to a peer and returns its id.
@@ -30,15 +65,90 @@ impl Effects {
     pub(crate) fn remove_fetch(&mut self) -> Option<u64> {
         let id =
             |effect: &Effect| if let Effect::Output(Output::Fetch { read, .. }) = effect { Some(*read) } else { None };
-        let at = self.0.iter().position(|effect| id(effect).is_some())?;
-        id(&self.0.remove(at)?)
+        let at = self.queue.iter().position(|effect| id(effect).is_some())?;
+        id(&self.queue.remove(at)?)
     }
 
     pub(crate) fn len(&self) -> usize {
-        self.0.len()
+        self.queue.len()
     }
 
     pub(crate) fn is_empty(&self) -> bool {
-        self.0.is_empty()
+        self.queue.is_empty()
+    }
+
+    pub(crate) fn answer(&mut self, ask: Ask, answer: Answer) {
+        self.push_back(Output::Answer { ask, answer });
+    }
+
+    /// Replies to a peer's request.
+    pub(crate) fn respond(&mut self, request: u64, body: Bytes) {
+        self.push_back(Output::Respond { request, body });
+    }
+
+    /// Allocates the id of a request to the store or to a peer.
+    pub(crate) fn next_id(&mut self) -> u64 {
+        self.last_id += 1;
+        self.last_id
+    }
+
+    /// Sends a request to a peer and returns its id.
+    pub(crate) fn fetch(&mut self, from: NodeId, request: Bytes) -> u64 {
+        let read = self.next_id();
+        self.push_back(Output::Fetch { read, from, request });
+        read
+    }
+
+    /// Schedules a message of the slot for the end of the turn.
+    pub(crate) fn schedule(&mut self, due: Due, slot: u16) {
+        self.due[due as usize].insert(slot);
+    }
+
+    /// Takes the slots that have to send this message now.
+    pub(crate) fn take_due(&mut self, due: Due) -> BTreeSet<u16> {
+        std::mem::take(&mut self.due[due as usize])
+    }
+
+    pub(crate) fn has_due(&self) -> bool {
+        self.due.iter().any(|slots| !slots.is_empty())
+    }
+
+    /// Gives a frame to the members on those shards, or tells them that it is behind them.
+    pub(crate) fn deliver(&mut self, shards: Shards, frame: &Arc<Frame>) {
+        if frame.is_past() {
+            self.gaps.insert(frame.room.clone(), (shards, Stamp { lineage: frame.lineage, n: frame.n }));
+            return;
+        }
+        self.tell_gap(&frame.room);
+        for shard in shards.iter() {
+            self.push_back(Output::Deliver { shard, frame: frame.clone() });
+        }
+    }
+
+    pub(crate) fn gap_at(&mut self, room: &RoomKey, shards: Shards, stamp: Stamp) {
+        self.gaps.remove(room);
+        if room.room().is_empty() {
+            return;
+        }
+        for shard in shards.iter() {
+            self.push_back(Output::Gap { shard, room: room.clone(), stamp });
+        }
+    }
+
+    /// The notice for this room waits no longer: something comes after it.
+    pub(crate) fn tell_gap(&mut self, room: &RoomKey) {
+        // Nearly always there is none.
+        if !self.gaps.is_empty()
+            && let Some((shards, stamp)) = self.gaps.remove(room)
+        {
+            self.gap_at(room, shards, stamp);
+        }
+    }
+
+    /// Nor does any other.
+    pub(crate) fn tell_gaps(&mut self) {
+        for (room, (shards, stamp)) in std::mem::take(&mut self.gaps) {
+            self.gap_at(&room, shards, stamp);
+        }
     }
 }

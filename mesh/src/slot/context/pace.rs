@@ -8,13 +8,13 @@
 //! Then it overflows, and that node fetches what it missed.
 
 use std::{
-    collections::BTreeMap,
+    collections::{BTreeMap, BTreeSet},
     time::{Duration, Instant},
 };
 
 use crate::{
-    LANE_SOFT_BYTES, LANE_SPARE_BYTES, NodeId,
-    slot::{Slot, Slots, lane_of},
+    LANE_SOFT_BYTES, LANE_SPARE_BYTES, LANES, NodeId,
+    slot::{Slot, Slots, log::Book},
 };
 
 /// A slot is hot while more than this of it waits.
@@ -39,6 +39,8 @@ pub(crate) struct Pace {
     waiting: BTreeMap<u16, u64>,
     looks: u64,
     look_at: Option<Instant>,
+    /// Peers that must be told that frames for them were dropped, and in which lane.
+    resync: BTreeSet<(NodeId, u8)>,
 }
 
 #[derive(Debug, Default)]
@@ -79,23 +81,70 @@ impl Pace {
     pub(crate) fn poll_timeout(&self) -> Option<Instant> {
         self.look_at
     }
+
+    /// Whether the first frame of the tail is one up to `upto`, and every node that wants it has space for it or had its time.
+    pub(crate) fn may_show(&mut self, number: u16, book: &Book, upto: u64, now_ms: u64) -> bool {
+        let Some(next) = book.tail.front().filter(|next| next.frame.n <= upto) else { return false };
+        let mut nodes = book.rooms.get(&next.frame.room).into_iter().flat_map(|room| &room.nodes);
+        let fits = nodes.all(|node| self.space(*node, number, book.tail_bytes()) > 0);
+        let may = fits || now_ms.saturating_sub(next.frame.time_ms) >= AGE_MAX_MS;
+        if !may {
+            self.wait(number);
+        }
+        may
+    }
+
+    /// Measures the lanes, and takes the waiting slots in the order of their turns, each with the round in which it last sent.
+    pub(crate) fn begin_round(&mut self, queued: impl Fn(NodeId, u8) -> usize, now: Instant) -> Vec<(u16, u64)> {
+        self.lanes.retain(|(node, lane), backlog| {
+            backlog.bytes = queued(*node, *lane);
+            backlog.long_since = (backlog.bytes >= LONG_BYTES).then(|| backlog.long_since.unwrap_or(now));
+            backlog.given_up = backlog.long_since.is_some_and(|since| since + PATIENCE <= now);
+            backlog.bytes > 0
+        });
+        self.looks += 1;
+        let mut turns: Vec<(u16, u64)> = std::mem::take(&mut self.waiting).into_iter().collect();
+        turns.sort_by_key(|(_, served)| *served);
+        turns
+    }
+
+    /// A slot that could send nothing in this round keeps its place in the queue.
+    pub(crate) fn keep_turn(&mut self, slot: u16, served: u64) {
+        self.waiting.entry(slot).and_modify(|look| *look = served);
+    }
+
+    /// Schedules another round if slots are still waiting.
+    pub(crate) fn end_round(&mut self, now: Instant) {
+        self.look_at = (!self.waiting.is_empty()).then(|| now + LOOK);
+    }
+
+    /// The number of slots that wait for space.
+    pub(crate) fn waiting(&self) -> usize {
+        self.waiting.len()
+    }
+
+    /// Records that the lane overflowed and dropped a frame.
+    pub(crate) fn note_overflow(&mut self, node: NodeId, lane: u8) {
+        self.resync.insert((node, lane));
+    }
+
+    /// Forgets the overflows towards `node`. A new link resynchronizes everything anyway.
+    pub(crate) fn forget_overflows(&mut self, node: NodeId) {
+        self.resync.retain(|(have, _)| *have != node);
+    }
+
+    /// Takes the lanes that overflowed since the last call.
+    pub(crate) fn take_overflows(&mut self) -> BTreeSet<(NodeId, u8)> {
+        std::mem::take(&mut self.resync)
+    }
 }
 
 impl Slots {
     /// Ends a turn, after its frames were given to the lanes: `queued` tells the bytes that wait in one, 0 where there is no link.
     /// Slots that waited for space go on, so there may be outputs afterwards.
     pub fn look_at_lanes(&mut self, queued: impl Fn(NodeId, u8) -> usize, now: Instant, now_ms: u64) {
-        self.pace.lanes.retain(|(node, lane), backlog| {
-            backlog.bytes = queued(*node, *lane);
-            backlog.long_since = (backlog.bytes >= LONG_BYTES).then(|| backlog.long_since.unwrap_or(now));
-            backlog.given_up = backlog.long_since.is_some_and(|since| since + PATIENCE <= now);
-            backlog.bytes > 0
-        });
-        self.pace.looks += 1;
-        let mut turns: Vec<(u16, u64)> = std::mem::take(&mut self.pace.waiting).into_iter().collect();
-        turns.sort_by_key(|(_, served)| *served);
-        for (number, served) in turns {
-            let outputs = self.outputs.len();
+        for (number, served) in self.cx.pace.begin_round(queued, now) {
+            let outputs = self.cx.outputs.len();
             match self.slots.get(&number) {
                 Some(Slot::Owner(_)) => {
                     self.release_tail(number, now_ms);
@@ -104,28 +153,20 @@ impl Slots {
                 Some(Slot::Follower(follower)) if !follower.again => self.resend(number, false, now),
                 Some(Slot::Follower(_)) | None => {}
             }
-            if self.outputs.len() == outputs {
-                self.pace.waiting.entry(number).and_modify(|look| *look = served);
+            if self.cx.outputs.len() == outputs {
+                self.cx.pace.keep_turn(number, served);
             }
         }
-        self.pace.look_at = (!self.pace.waiting.is_empty()).then(|| now + LOOK);
+        self.cx.pace.end_round(now);
     }
 
     /// Slots that wait for space in a lane.
     pub fn waiting_for_lanes(&self) -> usize {
-        self.pace.waiting.len()
+        self.cx.pace.waiting()
     }
+}
 
-    /// Whether the first frame of the tail is one up to `upto`, and every node that wants it has space for it or had its time.
-    pub(crate) fn may_show(&mut self, number: u16, upto: u64, now_ms: u64) -> bool {
-        let Some(Slot::Owner(book)) = self.slots.get(&number) else { return false };
-        let Some(next) = book.tail.front().filter(|next| next.frame.n <= upto) else { return false };
-        let mut nodes = book.rooms.get(&next.frame.room).into_iter().flat_map(|room| &room.nodes);
-        let fits = nodes.all(|node| self.pace.space(*node, number, book.tail_bytes()) > 0);
-        let may = fits || now_ms.saturating_sub(next.frame.time_ms) >= AGE_MAX_MS;
-        if !may {
-            self.pace.wait(number);
-        }
-        may
-    }
+/// The lane of a slot's frames.
+pub(crate) fn lane_of(slot: u16) -> u8 {
+    u8::try_from(slot % u16::from(LANES)).unwrap_or(0)
 }

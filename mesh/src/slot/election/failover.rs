@@ -9,12 +9,10 @@ use super::{
     term_state::{Hole, Role, Source},
 };
 use crate::{
-    slot::{Slot, Slots},
+    slot::{Slot, Slots, context::Due},
     wire::triple::{Life, Triple},
 };
 
-/// How often the seats are looked at.
-const TICK: Duration = Duration::from_millis(100);
 /// An owner silent for so long is followed by its replica (`semantics.md` 3).
 const OWNER_SILENT: Duration = Duration::from_secs(1);
 /// How long votes are waited for before a node goes on without.
@@ -28,21 +26,12 @@ const PRESENCE_TICKS: u32 = 5;
 const ACK_TICKS: u32 = 50;
 
 impl Slots {
-    /// When the seats want to be looked at.
-    pub(crate) fn tick_timeout(&self) -> Option<Instant> {
-        self.table.is_some().then(|| self.ticked.map(|at| at + TICK)).flatten()
-    }
-
     /// Looks at all seats.
     pub(crate) fn tick(&mut self, now: Instant, now_ms: u64) {
-        (self.now, self.now_ms) = (Some(now), now_ms);
-        if self.table.is_none() || self.ticked.is_some_and(|at| at + TICK > now) {
+        self.cx.timers.set_time(now, now_ms);
+        if !self.cx.begin_tick(now) {
             return;
         }
-        self.note_tick(now);
-        self.tell_gaps();
-        self.look_settled(now);
-        self.send_notices();
         self.moves.recount(&self.seats);
         let numbers: Vec<u16> = self.seats.keys().copied().collect();
         for number in numbers {
@@ -57,8 +46,8 @@ impl Slots {
         self.ask_for_copies();
         self.give_up_askers(now);
         self.ask_unheard(now, now_ms);
-        self.ticks = self.ticks.wrapping_add(1);
-        let look = std::mem::take(&mut self.owners_changed) || self.ticks.is_multiple_of(PRESENCE_TICKS);
+        self.cx.timers.end_tick();
+        let look = std::mem::take(&mut self.owners_changed) || self.cx.timers.every(PRESENCE_TICKS, 0);
         if look && self.presence_is_misled() {
             self.reassign_presence(now, now_ms);
         }
@@ -67,7 +56,7 @@ impl Slots {
     fn tend(&mut self, number: u16, now: Instant, now_ms: u64) {
         let Some(seat) = self.seats.get(&number) else { return };
         match &seat.role {
-            _ if self.is_stopping(now) => self.give_up_publishes(number, now),
+            _ if self.cx.liveness.is_stopping(now) => self.give_up_publishes(number, now),
             Role::Leads(_) => {
                 self.give_up_publishes(number, now);
                 self.tend_led(number, now, now_ms);
@@ -81,13 +70,13 @@ impl Slots {
             }
             Role::Watches(None) => {
                 let owner = seat.term.triple.owner;
-                let gone = self.is_gone(owner);
+                let gone = self.cx.liveness.is_gone(owner);
                 if let Some(other) = self.foreign.get(&number).copied().filter(|_| gone) {
                     // Whoever was to bring its frames there will not.
                     return self.hear(number, other.triple.owner, other, now, now_ms);
                 }
                 if gone && self.is_ownerless(number) && self.note_own_holding(number) {
-                    self.send_holding(&self.current_peers(), number);
+                    self.send_holding(&self.cx.current_peers(), number);
                 }
                 self.tend_offer(number, owner, now, now_ms);
             }
@@ -102,7 +91,7 @@ impl Slots {
         }
         let Some(lead) = seat.lead_mut() else { return };
         // While the lane is full, the frames may still be in it.
-        let has_room = term.triple.replica.is_some_and(|replica| self.pace.has_room(replica.node, number));
+        let has_room = term.triple.replica.is_some_and(|replica| self.cx.pace.has_room(replica.node, number));
         let resends = has_room && lead.is_resend_due();
         let unmet = (term.triple.replica.is_some() && lead.acked.is_none())
             || (term.triple.witness.is_some() && !lead.witness_met);
@@ -127,7 +116,7 @@ impl Slots {
             self.accept_store_loss(number);
         }
         if let Some((_, since)) = voted {
-            let nobody = term.triple.members().all(|life| life == self.me() || self.is_gone(life));
+            let nobody = term.triple.members().all(|life| life == self.cx.me() || self.cx.liveness.is_gone(life));
             if nobody || since + VOTE_PATIENCE <= now {
                 return self.begin_lineage(number, now, now_ms);
             }
@@ -135,7 +124,7 @@ impl Slots {
         }
         self.heal(number);
         // Nobody is there who could vote.
-        let silent = |life: Life| life == self.me() || self.is_silent(life, VOTE_PATIENCE, now);
+        let silent = |life: Life| life == self.cx.me() || self.cx.liveness.is_silent(life, VOTE_PATIENCE, now);
         if term.triple.quorum() > 1 && term.triple.members().all(silent) {
             return self.begin_lineage(number, now, now_ms);
         }
@@ -147,18 +136,18 @@ impl Slots {
         let Role::Copies(copy) = &mut seat.role else { return };
         let (term, voted, whole) = (seat.term, seat.voted, copy.whole);
         let from_witness = copy.source == Source::Witness && copy.hole != Hole::Closed;
-        if std::mem::take(&mut copy.ack_lost) || self.ticks.wrapping_add(u32::from(number)).is_multiple_of(ACK_TICKS) {
-            self.due_acks.insert(number);
+        if std::mem::take(&mut copy.ack_lost) || self.cx.timers.every(ACK_TICKS, number) {
+            self.cx.outputs.schedule(Due::Ack, number);
         }
         if !copy.is_in_sync() {
             self.continue_copy(number);
         }
         let Triple { owner, witness, .. } = term.triple;
-        if !self.is_silent(owner, OWNER_SILENT, now) {
+        if !self.cx.liveness.is_silent(owner, OWNER_SILENT, now) {
             // Frames that only this disk has are sent to the owner first, so such a backfill cannot stay with the witness.
             let witness_serves = from_witness
                 && !self.pasts.contains_key(&number)
-                && witness.is_some_and(|witness| !self.is_silent(witness, OWNER_SILENT, now));
+                && witness.is_some_and(|witness| !self.cx.liveness.is_silent(witness, OWNER_SILENT, now));
             if !witness_serves {
                 self.turn_to(number, Source::Owner);
             }
@@ -170,8 +159,8 @@ impl Slots {
             return;
         }
         let helped = whole || self.seek_help(number, now, now_ms);
-        let helpless = !helped || witness.is_none_or(|witness| self.is_gone(witness));
-        let over = self.is_silent(owner, OWNER_LOST, now);
+        let helpless = !helped || witness.is_none_or(|witness| self.cx.liveness.is_gone(witness));
+        let over = self.cx.liveness.is_silent(owner, OWNER_LOST, now);
         let unheard = voted.is_some_and(|(_, since)| since + VOTE_PATIENCE <= now);
         if (helpless && over) || unheard {
             return self.begin_lineage(number, now, now_ms);
@@ -180,12 +169,12 @@ impl Slots {
             return self.say_ask(number);
         }
         if whole {
-            let others = self.candidates(number, now);
+            let others = self.cx.liveness.candidates(number, now);
             let others = || others.iter().copied().filter(|life| *life != owner);
             // Whoever votes is there to keep what comes.
-            let replica = witness.filter(|witness| !self.is_gone(*witness)).or_else(|| others().next());
+            let replica = witness.filter(|witness| !self.cx.liveness.is_gone(*witness)).or_else(|| others().next());
             let spare = others().find(|life| Some(*life) != replica);
-            self.ask(number, Triple { owner: self.me(), replica, witness: spare }, now, now_ms);
+            self.ask(number, Triple { owner: self.cx.me(), replica, witness: spare }, now, now_ms);
         }
     }
 
@@ -196,14 +185,14 @@ impl Slots {
         let Role::Copies(copy) = &seat.role else { return false };
         let (Triple { owner, witness, .. }, met, source) = (seat.term.triple, copy.met, copy.source);
         let lacks = copy.hole != Hole::Closed;
-        let Some(witness) = witness.filter(|witness| !self.is_silent(*witness, VOTE_PATIENCE, now)) else {
+        let Some(witness) = witness.filter(|witness| !self.cx.liveness.is_silent(*witness, VOTE_PATIENCE, now)) else {
             return false;
         };
         if !met {
             // Nothing was shown in this term, and nothing will be: the witness may go on with what it has.
-            let others = self.candidates(number, now);
+            let others = self.cx.liveness.candidates(number, now);
             let spare = others.into_iter().find(|life| *life != owner && *life != witness);
-            self.ask(number, Triple { owner: witness, replica: Some(self.me()), witness: spare }, now, now_ms);
+            self.ask(number, Triple { owner: witness, replica: Some(self.cx.me()), witness: spare }, now, now_ms);
         } else if lacks && source == Source::Owner {
             self.turn_to(number, Source::Witness);
         }
@@ -212,9 +201,9 @@ impl Slots {
 
     /// A slot that a client needs and this node does not own: opens it if that is this node's task, else follows its owner.
     pub(crate) fn open_or_follow(&mut self, number: u16) {
-        let Some(now) = self.now else { return };
-        if self.is_ownerless(number) && self.owner_of(number) == Some(self.config.node) {
-            self.open_ownerless(number, now, self.now_ms);
+        let Some(now) = self.cx.timers.now() else { return };
+        if self.is_ownerless(number) && self.owner_of(number) == Some(self.cx.config.node) {
+            self.open_ownerless(number, now, self.cx.timers.now_ms());
         }
         self.reassign(number, now);
     }

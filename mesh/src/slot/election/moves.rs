@@ -69,7 +69,7 @@ impl Slots {
     pub(crate) fn continue_moves(&mut self, number: u16, now: Instant, now_ms: u64) {
         self.moves.running.remove(&number);
         let mut next = Some(number);
-        while let Some(number) = next.filter(|_| !self.is_stopping(now)) {
+        while let Some(number) = next.filter(|_| !self.cx.liveness.is_stopping(now)) {
             let is_free = |seat: &Seat| seat.voted.is_none() && seat.lead().is_some_and(|lead| lead.merge.is_none());
             if self.seats.get(&number).is_some_and(is_free) {
                 self.change_seats(number, now, now_ms);
@@ -84,7 +84,7 @@ impl Slots {
             Change::Now(triple) => Some(triple),
             Change::Planned(triple) => self.moves.admit(number).then_some(triple),
         });
-        let hands_over = wanted.is_some_and(|triple| triple.owner != self.me());
+        let hands_over = wanted.is_some_and(|triple| triple.owner != self.cx.me());
         let (Some(Slot::Owner(book)), Some(lead)) =
             (self.slots.get(&number), self.seats.get_mut(&number).and_then(Seat::lead_mut))
         else {
@@ -107,27 +107,27 @@ impl Slots {
     fn wanted(&self, number: u16, now: Instant) -> Option<Change> {
         let seat = self.seats.get(&number)?;
         let (lead, triple @ Triple { owner, replica, witness }) = (seat.lead()?, seat.term.triple);
-        if self.foreign.contains_key(&number) || (replica.is_none() && !self.settled) {
+        if self.foreign.contains_key(&number) || (replica.is_none() && !self.cx.liveness.is_settled()) {
             // Another lineage may be the one that stays: this one does not grow meanwhile.
             return None;
         }
-        let mut others = self.candidates(number, now);
+        let mut others = self.cx.liveness.candidates(number, now);
         others.retain(|life| !lead.is_apart(*life, now));
-        let is_lost = |replica: &Life| lead.deserted || self.is_silent(*replica, REPLICA_SILENT, now);
+        let is_lost = |replica: &Life| lead.deserted || self.cx.liveness.is_silent(*replica, REPLICA_SILENT, now);
         let Some(replica) = replica.filter(|replica| !is_lost(replica) && self.can_store(*replica)) else {
             return self
                 .with_new_replica(triple, replica.is_some_and(|replica| is_lost(&replica)), &others)
                 .map(Change::Now);
         };
-        if witness.is_none_or(|witness| self.is_silent(witness, WITNESS_SILENT, now))
+        if witness.is_none_or(|witness| self.cx.liveness.is_silent(witness, WITNESS_SILENT, now))
             && let Some(spare) = others.iter().copied().find(|life| *life != replica && Some(*life) != witness)
         {
             return Some(Change::Now(Triple { owner, replica: Some(replica), witness: Some(spare) }));
         }
-        if self.stores.has_failed() || !self.disk.is_complete(number) {
+        if self.cx.stores.has_failed() || !self.cx.disk.is_complete(number) {
             return handed_over(lead, triple).map(Change::Now);
         }
-        if !lead.copied && self.members.get(&replica.node) == Some(&replica.generation) {
+        if !lead.copied && self.cx.liveness.is_member(replica) {
             return None;
         }
         self.towards_ring(number, lead, (owner, replica, witness), &others, now)
@@ -143,11 +143,11 @@ impl Slots {
         // A lost replica blocks the slot, so then a node with a failed store is better than none.
         let Some(fresh) = in_order().find(|life| self.can_store(*life)).or_else(|| in_order().next().filter(|_| lost))
         else {
-            let goes_on_alone = replica.is_some() && !lost && !self.stores.has_failed();
+            let goes_on_alone = replica.is_some() && !lost && !self.cx.stores.has_failed();
             return goes_on_alone.then_some(Triple { owner, replica: None, witness: None });
         };
         let spare = in_order().find(|life| *life != fresh);
-        let previous = replica.filter(|replica| !self.is_gone(*replica));
+        let previous = replica.filter(|replica| !self.cx.liveness.is_gone(*replica));
         Some(Triple { owner, replica: Some(fresh), witness: spare.or(previous) })
     }
 
@@ -161,9 +161,9 @@ impl Slots {
         others: &[Life],
         now: Instant,
     ) -> Option<Change> {
-        let ring = self.table.as_ref()?.triple(number);
+        let ring = self.cx.liveness.table()?.triple(number);
         let life = |node: NodeId| others.iter().copied().find(|life| life.node == node);
-        let holders = || ring.into_iter().flatten().filter(|node| !self.stores.peer_has_failed(*node));
+        let holders = || ring.into_iter().flatten().filter(|node| !self.cx.stores.peer_has_failed(*node));
         let copied_to = |next: Life| Change::Planned(Triple { owner, replica: Some(next), witness: Some(replica) });
         match holders().next().filter(|node| *node != owner.node).and_then(life) {
             Some(first) if first == replica => {
@@ -178,7 +178,7 @@ impl Slots {
         match holders().find(|node| *node != owner.node).map(life) {
             Some(Some(second)) if second != replica => Some(copied_to(second)),
             // The only other node with a working store is leaving.
-            None if self.leaving.get(&replica.node) == Some(&replica.generation) => {
+            None if self.cx.liveness.leaving(replica.node) == Some(replica) => {
                 Some(Change::Now(Triple { owner, replica: None, witness: None }))
             }
             Some(_) | None => {
@@ -190,7 +190,7 @@ impl Slots {
     }
 
     fn can_store(&self, life: Life) -> bool {
-        !self.stores.peer_has_failed(life.node)
+        !self.cx.stores.peer_has_failed(life.node)
     }
 }
 

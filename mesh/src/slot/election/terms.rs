@@ -7,11 +7,8 @@ use std::time::{Duration, Instant};
 use super::term_state::{Copy, Hole, Lead, Role, Seat};
 use crate::{
     NodeId,
-    slot::{Slot, Slots, pubsub::Followed},
-    wire::{
-        message::Control,
-        triple::{Life, Say, Term, TermId, Triple},
-    },
+    slot::{Slot, Slots, context::Due, pubsub::Followed},
+    wire::triple::{Life, Say, Term, TermId, Triple},
 };
 
 /// A copy lacks nothing before its end.
@@ -22,15 +19,9 @@ const LEFT_MAX: usize = 8;
 const STAY: Duration = Duration::from_millis(500);
 
 impl Slots {
-    /// This life of this node.
-    pub(crate) fn me(&self) -> Life {
-        Life { node: self.config.node, generation: self.config.generation }
-    }
-
     /// What another node says about a slot.
     pub(crate) fn handle_say(&mut self, from: NodeId, number: u16, say: Say, now: Instant, now_ms: u64) {
-        let Some(generation) = self.generations.get(&from) else { return };
-        let from = Life { node: from, generation: *generation };
+        let Some(from) = self.cx.liveness.linked_life(from) else { return };
         match say {
             Say::Ask { term, next } => {
                 self.hear(number, from, term, now, now_ms);
@@ -42,7 +33,7 @@ impl Slots {
                 if self.meet(number, from, &term, (after, stamped), base)
                     && let Some(since) = self.sealed.remove(&number)
                 {
-                    self.freezes.push(now.saturating_duration_since(since));
+                    self.cx.stats.freezes.push(now.saturating_duration_since(since));
                 }
                 self.handle_shown(number, from, term.id, after, now, now_ms);
             }
@@ -58,9 +49,9 @@ impl Slots {
     pub(crate) fn hear(&mut self, number: u16, from: Life, term: Term, now: Instant, now_ms: u64) {
         self.note_apart(number, from, &term, now);
         let known = self.seats.get(&number).is_some_and(|seat| seat.term == term);
-        if known && term.triple.owner == from && !term.triple.has(self.me()) {
+        if known && term.triple.owner == from && !term.triple.has(self.cx.me()) {
             // It says so again: it may not know yet that this node came over.
-            return self.say(number, from, Say::Exists(term));
+            return self.cx.say(number, from, Say::Exists(term));
         }
         let enters = match self.seats.get(&number) {
             None => true,
@@ -73,7 +64,7 @@ impl Slots {
             }
             Some(seat) => {
                 let mine = seat.term;
-                let gone = self.is_gone(mine.triple.owner);
+                let gone = self.cx.liveness.is_gone(mine.triple.owner);
                 // What it says it is in now has all that it had.
                 let gave_way = mine.triple.owner == from;
                 let orphaned = gone && mine.triple.replica == Some(from);
@@ -97,7 +88,7 @@ impl Slots {
                             self.foreign.remove(&number);
                         }
                         // Or it seeks who leads the slot, since its own owner is gone.
-                        return self.say(number, from, Say::Exists(mine));
+                        return self.cx.say(number, from, Say::Exists(mine));
                     }
                     // Its frames must not be lost: if nobody leads them any more, it does, and brings them over.
                     Role::Copies(ref copy) => gave_way || (gone && copy.met && copy.book.is_none()),
@@ -157,7 +148,7 @@ impl Slots {
 
     /// A member of our term wants the next one: it gets our vote if nobody has it.
     fn handle_ask(&mut self, number: u16, from: Life, next: Term, now: Instant, now_ms: u64) {
-        let me = self.me();
+        let me = self.cx.me();
         let Some(seat) = self.seats.get_mut(&number) else { return };
         let (term, voted) = (seat.term, seat.voted);
         if let (true, Some(lead)) = (next.parent == term.id, seat.lead_mut()) {
@@ -165,7 +156,7 @@ impl Slots {
         }
         if next.parent != term.id {
             // It asks in a term that is past, or for the one we are in.
-            return self.say(number, from, Say::Exists(term));
+            return self.cx.say(number, from, Say::Exists(term));
         }
         let kept = seat.kept().is_some();
         let owner = next.triple.owner;
@@ -178,7 +169,7 @@ impl Slots {
             // The asker may be dead by now: who has a seat must hear of it all the same.
             let seated = next.triple.members().filter(|life| *life != from && *life != me);
             for life in std::iter::once(from).chain(seated) {
-                self.say(number, life, Say::Exists(next));
+                self.cx.say(number, life, Say::Exists(next));
             }
         }
     }
@@ -203,16 +194,16 @@ impl Slots {
     }
 
     pub(crate) fn say_ask(&mut self, number: u16) {
-        let me = self.me();
+        let me = self.cx.me();
         let Some((term, Some((next, _)))) = self.seats.get(&number).map(|seat| (seat.term, seat.voted)) else { return };
         for member in term.triple.members().filter(|member| *member != me) {
-            self.say(number, member, Say::Ask { term, next });
+            self.cx.say(number, member, Say::Ask { term, next });
         }
     }
 
     /// Goes over to a term that exists.
     pub(crate) fn enter(&mut self, number: u16, next: Term, now: Instant, now_ms: u64) {
-        let me = self.me();
+        let me = self.cx.me();
         let old = self.seats.remove(&number);
         let follows = old.as_ref().is_some_and(|seat| seat.term.id == next.parent);
         let missed = old.is_some() && !follows;
@@ -240,7 +231,7 @@ impl Slots {
                 self.seats.insert(number, Seat::new(next, Role::Watches(None)));
                 let brought = lead.merge.is_some();
                 let book = self.step_down(number, lead, now, now_ms);
-                self.note_head(number, book.as_ref().map_or(0, |book| book.n));
+                self.cx.disk.note_head(number, book.as_ref().map_or(0, |book| book.n));
                 // What it stamped and nobody acked may be stamped otherwise by now.
                 // And the disk has forgotten what was brought to another lineage.
                 let book = book.filter(|book| !brought && book.tail.is_empty());
@@ -253,7 +244,7 @@ impl Slots {
             None => (None, false, NOTHING),
         };
         if let Some(book) = &book {
-            self.note_head(number, book.n);
+            self.cx.disk.note_head(number, book.n);
         }
         if let Some(ended) = ended {
             self.say_left(number, &ended, next);
@@ -301,13 +292,13 @@ impl Slots {
 
     /// This node went over from a lineage to that term of another.
     fn say_left(&mut self, number: u16, ended: &Term, next: Term) {
-        if ended.triple.owner != self.me() {
+        if ended.triple.owner != self.cx.me() {
             // If it still leads, it has to know that members here were shown what it had, and follow it no more.
-            return self.say(number, ended.triple.owner, Say::Exists(next));
+            return self.cx.say(number, ended.triple.owner, Say::Exists(next));
         }
         tracing::info!(slot = number, lineage = next.id.lineage, "a lineage ended; its members go over to another");
-        for node in self.links.clone() {
-            self.say_to(number, node, Say::Exists(next));
+        for node in self.cx.liveness.linked().collect::<Vec<_>>() {
+            self.cx.say_to(number, node, Say::Exists(next));
         }
     }
 
@@ -318,10 +309,10 @@ impl Slots {
         let Some(Slot::Owner(book)) = self.slots.get_mut(&number) else { return };
         book.begin(term.id);
         self.say_began(number);
-        for node in self.links.clone() {
+        for node in self.cx.liveness.linked().collect::<Vec<_>>() {
             let member = term.triple.members().any(|life| life.node == node);
             if !member {
-                self.say_to(number, node, Say::Exists(term));
+                self.cx.say_to(number, node, Say::Exists(term));
             }
         }
         self.send_tail(number);
@@ -338,7 +329,7 @@ impl Slots {
         let replica = term.triple.replica.filter(|_| lead.acked.is_none());
         let witness = term.triple.witness.filter(|_| !lead.witness_met);
         for member in [replica, witness].into_iter().flatten() {
-            self.say(number, member, Say::Began { term, from, stamped, base });
+            self.cx.say(number, member, Say::Began { term, from, stamped, base });
         }
     }
 
@@ -349,17 +340,7 @@ impl Slots {
         for number in numbers {
             self.say_began(number);
             self.send_tail(number);
-            self.due_shown.insert(number);
+            self.cx.outputs.schedule(Due::Commit, number);
         }
-    }
-
-    pub(crate) fn say(&mut self, number: u16, to: Life, say: Say) {
-        if self.generations.get(&to.node) == Some(&to.generation) {
-            self.say_to(number, to.node, say);
-        }
-    }
-
-    pub(crate) fn say_to(&mut self, number: u16, to: NodeId, say: Say) {
-        self.send(to, number, Control::Slot { slot: number, say }.encode());
     }
 }

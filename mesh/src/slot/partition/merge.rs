@@ -17,10 +17,9 @@ use crate::{
     NodeId,
     slot::{
         Scanned, Slot, Slots,
-        context::HEARD,
+        context::Scanner,
         election::{Lead, Role, Seat},
         log::brought,
-        replication::Scanner,
     },
     wire::{
         message::{FLAG_PAST, Frame, Refusal},
@@ -34,8 +33,6 @@ const SETTLED_MS: u64 = 540_000;
 const WINDOW: usize = 256;
 /// Payload bytes that are on their way at a time; one frame of any size may be.
 const WINDOW_BYTES: usize = 512 * 1024;
-/// Frames of one merge have names of their own up to two to this.
-const MERGE_BITS: u32 = 32;
 
 /// What is brought to the lineage that stays.
 #[derive(Debug)]
@@ -92,12 +89,12 @@ impl Slots {
     pub(crate) fn heal(&mut self, number: u16) {
         let (Some(seat), Some(foreign)) = (self.seats.get(&number), self.foreign.get(&number).copied()) else { return };
         let term = seat.term;
-        if self.is_gone(foreign.triple.owner) {
+        if self.cx.liveness.is_gone(foreign.triple.owner) {
             self.foreign.remove(&number);
         } else if seat.lead().is_some_and(|lead| lead.merge.is_none()) {
             let owner = foreign.triple.owner;
             let say = if foreign.outranks(&term) { Say::Yield { term } } else { Say::Exists(term) };
-            self.say(number, owner, say);
+            self.cx.say(number, owner, say);
         }
     }
 
@@ -106,7 +103,7 @@ impl Slots {
         let Some(seat) = self.seats.get(&number) else { return };
         let (term, leads) = (seat.term, seat.lead().is_some_and(|lead| lead.merge.is_none()));
         if !leads || seat.is_handing_over() || theirs.id.lineage == term.id.lineage {
-            return self.say(number, from, Say::Exists(term));
+            return self.cx.say(number, from, Say::Exists(term));
         }
         self.foreign.insert(number, *theirs);
         if !term.outranks(theirs) || seat.lead().is_some_and(|lead| lead.recalls) {
@@ -120,7 +117,7 @@ impl Slots {
             }
             let Some(Slot::Owner(book)) = self.slots.get(&number) else { return };
             let known = book.starts.known(book.n);
-            self.say(number, from, Say::Welcome { term, known });
+            self.cx.say(number, from, Say::Welcome { term, known });
         } else {
             self.ask_above(number, term.triple, theirs.id.number, now, now_ms);
         }
@@ -144,7 +141,7 @@ impl Slots {
             return;
         }
         // Whoever it is brought to, a frame has one name.
-        let (named, fresh) = (lead.merge_base, self.merge_base(number));
+        let (named, fresh) = (lead.merge_base, self.cx.scans.merge_base(number));
         if let Some(lead) = self.seats.get_mut(&number).and_then(Seat::lead_mut) {
             lead.merge_base = if named == 0 { fresh } else { named };
             lead.merge = Some(Merge::new(into, known, HashSet::new(), lead.merge_base));
@@ -153,16 +150,9 @@ impl Slots {
         self.merge(number, now, now_ms);
     }
 
-    /// Names for what is brought next that nothing had before. What is being read for an earlier merge is of no use any more.
-    pub(crate) fn merge_base(&mut self, number: u16) -> u64 {
-        self.scans.retain(|_, scanner| !matches!(scanner, Scanner::Merge(slot) if *slot == number));
-        self.merges += 1;
-        self.merges << MERGE_BITS
-    }
-
     /// Who is not heard any more may have gone over already, with members that were shown what this lineage has.
     fn note_parted(&mut self, number: u16, now: Instant) {
-        let silent = |node: NodeId| self.heard.get(&node).is_none_or(|at| *at + HEARD <= now);
+        let silent = |node: NodeId| !self.cx.liveness.is_responsive(node, now);
         if let Some(Slot::Owner(book)) = self.slots.get_mut(&number)
             && book.is_followed_by(silent)
         {
@@ -181,7 +171,7 @@ impl Slots {
     /// Goes on with what is being brought over.
     pub(crate) fn merge(&mut self, number: u16, now: Instant, now_ms: u64) {
         let Some(into) = self.merging(number).map(|merge| merge.into) else { return };
-        let has_room = self.pace.has_room(into.triple.owner.node, number);
+        let has_room = self.cx.pace.has_room(into.triple.owner.node, number);
         let Some(merge) = self.merging(number) else { return };
         let mut batch = Vec::new();
         let mut bytes: usize = merge.sent.values().map(|frame| frame.payload.len()).sum();
@@ -199,16 +189,16 @@ impl Slots {
         merge.reading |= read_on.is_some();
         let done = merge.after.is_none() && merge.waiting.is_empty() && merge.sent.is_empty();
         for frame in batch {
-            self.send(into.triple.owner.node, number, frame);
+            self.cx.send(into.triple.owner.node, number, frame);
         }
         if let Some(after) = read_on {
-            self.scan(number, after, Scanner::Merge(number));
+            self.cx.scans.start(number, after, Scanner::Merge(number), &mut self.cx.outputs);
         }
         if done && self.seats.get(&number).is_some_and(|seat| seat.lead().is_none()) {
             self.write_anew(number);
         } else if done {
             // All of it is there now, under other names.
-            self.forget(number);
+            self.cx.disk.forget(number, &mut self.cx.outputs);
             self.enter(number, into, now, now_ms);
         }
     }
@@ -230,10 +220,10 @@ impl Slots {
     /// Looks whether anything was lost on the way, or the other side is gone.
     pub(crate) fn merge_again(&mut self, number: u16, now: Instant, now_ms: u64) {
         let Some(into) = self.merging(number).map(|merge| merge.into) else { return };
-        if self.is_gone(into.triple.owner) {
+        if self.cx.liveness.is_gone(into.triple.owner) {
             return self.stop_merging(number, now, now_ms);
         }
-        let has_room = self.pace.has_room(into.triple.owner.node, number);
+        let has_room = self.cx.pace.has_room(into.triple.owner.node, number);
         let Some(merge) = self.merging(number) else { return };
         let progress = merge.sent.len() + merge.waiting.len();
         let stands = std::mem::replace(&mut merge.looked, progress) == progress;
@@ -246,14 +236,14 @@ impl Slots {
             }
         }
         for frame in again {
-            self.send(into.triple.owner.node, number, frame);
+            self.cx.send(into.triple.owner.node, number, frame);
         }
         self.merge(number, now, now_ms);
     }
 
     /// A part of what this node stored of the slot.
     pub(crate) fn handle_merge_scanned(&mut self, number: u16, scanned: Option<Scanned>, now: Instant, now_ms: u64) {
-        let (me, limits) = (self.me(), self.config.limits.clone());
+        let (me, limits) = (self.cx.me(), self.cx.config.limits.clone());
         let Some(into) = self.merging(number).map(|merge| merge.into.id.lineage) else { return };
         let (parted, settled, inherited) = match self.slots.get(&number) {
             Some(Slot::Owner(book)) => (book.parted, book.settled_by(into), book.inherited()),
@@ -296,7 +286,7 @@ impl Slots {
         let Some(merge) = self.merging(number).filter(|merge| merge.into.triple.owner.node == from) else { return };
         if refused.is_none() {
             merge.sent.remove(&oseq);
-            self.progress.advance();
+            self.cx.stats.progress.advance();
             self.merge(number, now, now_ms);
         }
     }

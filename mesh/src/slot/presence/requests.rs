@@ -15,7 +15,7 @@ use super::{Effect, Member, Presence, roll::Stream};
 use crate::{
     NodeId, SLOTS,
     room::RoomKey,
-    slot::{Answer, Ask, Output, Slots, Want, lane_of, read::PendingJoin},
+    slot::{Answer, Ask, Output, Slots, Want, context::lane_of, read::PendingJoin},
     wire::{
         message::{Control, DecodeError},
         presence::Said,
@@ -90,7 +90,7 @@ impl Slots {
         now: Instant,
         now_ms: u64,
     ) {
-        let deadline = now + self.config.limits.patience;
+        let deadline = now + self.cx.config.limits.patience;
         let join = PendingJoin::new(ask, want, deadline, true);
         let owner = self.owner_of(room.slot());
         self.presence.enter(room, owner, member, join, now);
@@ -108,25 +108,23 @@ impl Slots {
         let owner = self.owner_of(room.slot());
         let roster = self.presence.roster(room);
         let followed = self.presence.rolls.contains_key(room) && !roster.partial;
-        let elsewhere = owner.filter(|owner| *owner != self.config.node);
+        let elsewhere = owner.filter(|owner| *owner != self.cx.config.node);
         match elsewhere {
-            Some(from) if !followed && self.links.contains(&from) => {
-                self.next_read += 1;
-                let (read, request) = (self.next_read, Request::Presence { room: room.as_bytes() }.encode());
+            Some(from) if !followed && self.cx.liveness.is_linked(from) => {
+                let read = self.cx.outputs.fetch(from, Request::Presence { room: room.as_bytes() }.encode());
                 self.presence.asked.insert(read, (room.clone(), ask));
-                self.outputs.push_back(Output::Fetch { read, from, request });
             }
-            Some(_) if !followed => self.answer(ask, Answer::Presence(Roster { partial: true, ..roster })),
-            Some(_) | None => self.answer(ask, Answer::Presence(roster)),
+            Some(_) if !followed => self.cx.outputs.answer(ask, Answer::Presence(Roster { partial: true, ..roster })),
+            Some(_) | None => self.cx.outputs.answer(ask, Answer::Presence(roster)),
         }
     }
 
     /// Another node asks who is present; `request` is the driver's name for it. Answered by `Output::Respond`.
     pub(crate) fn handle_presence_request(&mut self, request: u64, room: &[u8]) {
         let room = RoomKey::from_bytes(Bytes::copy_from_slice(room));
-        let room = room.filter(|room| self.owner_of(room.slot()) == Some(self.config.node));
+        let room = room.filter(|room| self.owner_of(room.slot()) == Some(self.cx.config.node));
         let body = room.map_or(Bytes::from_static(&[0]), |room| self.presence.roster(&room).encode());
-        self.outputs.push_back(Output::Respond { request, body });
+        self.cx.outputs.respond(request, body);
     }
 
     /// The owner's answer to `handle_presence`; without one, what is known here has to do.
@@ -134,7 +132,7 @@ impl Slots {
         let Some((room, ask)) = self.presence.asked.remove(&read) else { return };
         let known = || Roster { partial: true, ..self.presence.roster(&room) };
         let roster = body.and_then(Roster::decode).unwrap_or_else(known);
-        self.answer(ask, Answer::Presence(roster));
+        self.cx.outputs.answer(ask, Answer::Presence(roster));
     }
 
     /// What another node says.
@@ -150,7 +148,7 @@ impl Slots {
         let taken = self.presence.handle_said(from, room, owner, said, now)?;
         if !taken {
             let slot = room.slot();
-            self.send(from, slot, Control::NotOwner { slot }.encode());
+            self.cx.send(from, slot, Control::NotOwner { slot }.encode());
         }
         self.perform_presence(now, now_ms);
         Ok(())
@@ -158,7 +156,7 @@ impl Slots {
 
     /// There is another table, and so perhaps there are other nodes.
     pub(crate) fn note_members(&mut self, now: Instant) {
-        if let Some(table) = &self.table {
+        if let Some(table) = self.cx.liveness.table() {
             let here = (0..SLOTS).filter_map(|slot| table.owner(slot)).collect();
             self.presence.handle_members(here, now);
         }
@@ -166,7 +164,7 @@ impl Slots {
 
     /// Slots may have changed hands.
     pub(crate) fn reassign_presence(&mut self, now: Instant, now_ms: u64) {
-        let alone = self.links.is_empty();
+        let alone = self.cx.liveness.linked().next().is_none();
         let slots: BTreeSet<u16> = self.presence.rolls.keys().map(RoomKey::slot).collect();
         let owners: BTreeMap<u16, Option<NodeId>> = slots.into_iter().map(|slot| (slot, self.owner_of(slot))).collect();
         self.presence.handle_owners(|slot| owners.get(&slot).copied().flatten(), alone, now);
@@ -228,13 +226,13 @@ impl Slots {
     fn perform_presence(&mut self, now: Instant, now_ms: u64) {
         while let Some(effect) = self.presence.effects.pop_front() {
             match effect {
-                Effect::Send { to, room, bytes } => self.send(to, room.slot(), bytes),
+                Effect::Send { to, room, bytes } => self.cx.send(to, room.slot(), bytes),
                 Effect::Tell { room, shards, change } => {
                     let tell = |shard| Output::Presence { shard, room: room.clone(), change: change.clone() };
-                    self.outputs.extend(shards.iter().map(tell));
+                    self.cx.outputs.extend(shards.iter().map(tell));
                 }
                 Effect::Proceed { room, join } => self.join(&room, join, now, now_ms),
-                Effect::Refuse { ask, why } => self.answer(ask, Answer::Joined(Err(why))),
+                Effect::Refuse { ask, why } => self.cx.outputs.answer(ask, Answer::Joined(Err(why))),
             }
         }
     }

@@ -13,7 +13,7 @@ use super::subscriber::Stream;
 use crate::{
     NodeId,
     room::RoomKey,
-    slot::{Slot, Slots},
+    slot::{Slot, Slots, context::Due},
     wire::message::Control,
 };
 
@@ -36,7 +36,7 @@ impl Slots {
             }
         }
         for (owner, slot, (rooms, sum)) in told {
-            self.send(owner, slot, Control::InterestDigest(slot, rooms, sum).encode());
+            self.cx.send(owner, slot, Control::InterestDigest(slot, rooms, sum).encode());
         }
     }
 
@@ -48,7 +48,7 @@ impl Slots {
                 let known = digest(wanted.map(|(room, _)| room));
                 if known != told {
                     owner.drop_node(from);
-                    self.due_leases.insert(number);
+                    self.cx.outputs.schedule(Due::Leases, number);
                 }
                 known
             }
@@ -58,7 +58,7 @@ impl Slots {
         };
         if known != told {
             tracing::warn!(node = %from, slot = number, "interest of a node was lost or left over; it says all of it again");
-            self.send(from, number, Control::InterestLost(number).encode());
+            self.cx.send(from, number, Control::InterestLost(number).encode());
         }
     }
 

@@ -31,9 +31,9 @@ impl Slots {
     pub fn handle_publish(&mut self, publish: Publish, ask: Ask, now: Instant, now_ms: u64) {
         self.next_oseq += 1;
         let origin = Origin {
-            node: self.config.node,
-            generation: self.config.generation,
-            shard: self.config.shard,
+            node: self.cx.config.node,
+            generation: self.cx.config.generation,
+            shard: self.cx.config.shard,
             oseq: self.next_oseq,
         };
         let slot = publish.room.slot();
@@ -62,13 +62,13 @@ impl Slots {
     /// Publishes a frame of this node, now or again after the slot changed hands.
     pub(crate) fn publish_frame(&mut self, frame: Frame, ask: Ask, is_new: bool, now: Instant, now_ms: u64) {
         let number = frame.slot;
-        let limits = self.config.limits.clone();
+        let limits = self.cx.config.limits.clone();
         let deadline = now + limits.publish_timeout(frame.payload.len());
         self.slot(number);
         let seat = self.seats.get_mut(&number);
         if let Some(lead) = seat.filter(|seat| seat.is_closed()).and_then(|seat| seat.lead_mut()) {
             if let Err((ask, refusal)) = lead.held.push(frame, ask, deadline) {
-                self.answer(ask, refusal);
+                self.cx.outputs.answer(ask, refusal);
             }
             return;
         }
@@ -85,7 +85,7 @@ impl Slots {
                     self.perform(number, verdict, Waiter::Here(ask, deadline), now_ms)
                 };
                 if let Some(result) = result {
-                    self.answer(ask, Answer::Published(result));
+                    self.cx.outputs.answer(ask, Answer::Published(result));
                 }
             }
             Slot::Follower(follower) => match follower.unanswered.push(frame, ask, deadline) {
@@ -93,7 +93,7 @@ impl Slots {
                     self.attend(number, now);
                     self.send_newest(number, now);
                 }
-                Err((ask, refusal)) => self.answer(ask, refusal),
+                Err((ask, refusal)) => self.cx.outputs.answer(ask, refusal),
             },
         }
     }
@@ -101,7 +101,7 @@ impl Slots {
     /// A publish of another node.
     pub(crate) fn handle_remote_publish(&mut self, from: NodeId, frame: Frame, now: Instant, now_ms: u64) {
         let (number, origin) = (frame.slot, frame.origin);
-        let limits = self.config.limits.clone();
+        let limits = self.cx.config.limits.clone();
         self.slot(number);
         if self.seats.get(&number).is_some_and(Seat::is_closed) {
             // It comes again, here or to the next owner.
@@ -123,9 +123,9 @@ impl Slots {
             lead.base = lead.base.max(stamp.n);
         }
         if matches!(verdict, Verdict::Early) {
-            return self.send(from, number, Control::Resend { slot: number }.encode());
+            return self.cx.send(from, number, Control::Resend { slot: number }.encode());
         }
-        self.released_for_peers += u64::from(matches!(verdict, Verdict::Release(..) | Verdict::Kept(_)));
+        self.cx.stats.released_for_peers += u64::from(matches!(verdict, Verdict::Release(..) | Verdict::Kept(_)));
         let (slot, shard, oseq) = (number, origin.shard, origin.oseq);
         let waiter = Waiter::There { node: from, shard, oseq };
         let Some(result) = self.perform(number, verdict, waiter, now_ms) else { return };
@@ -133,7 +133,7 @@ impl Slots {
             Ok(Stamp { lineage, n }) => Control::Published { slot, shard, oseq, lineage, n },
             Err(why) => Control::Refused { slot, shard, oseq, why },
         };
-        self.send(from, number, answer.encode());
+        self.cx.send(from, number, answer.encode());
     }
 
     /// The owner's answer to a publish of ours.
@@ -142,7 +142,7 @@ impl Slots {
             && follower.owner == Some(from)
             && let Some(ask) = follower.unanswered.answered(oseq)
         {
-            self.answer(ask, Answer::Published(result));
+            self.cx.outputs.answer(ask, Answer::Published(result));
         }
     }
 
@@ -182,9 +182,9 @@ impl Slots {
     pub(crate) fn say_not_owner(&mut self, to: NodeId, number: u16) {
         if let Some(seat) = self.seats.get(&number) {
             let term = seat.term;
-            self.say_to(number, to, Say::Exists(term));
+            self.cx.say_to(number, to, Say::Exists(term));
         }
-        self.send(to, number, Control::NotOwner { slot: number }.encode());
+        self.cx.send(to, number, Control::NotOwner { slot: number }.encode());
     }
 
     fn wait(&mut self, number: u16, n: u64, waiter: Waiter) {
@@ -203,7 +203,7 @@ impl Slots {
         if self.seats.get(&number).is_some_and(Seat::lacks_quorum) {
             return Err(Refusal::NoQuorum);
         }
-        self.stores.admits(|| self.has_replica_in_sync(number))
+        self.cx.stores.admits(|| self.has_replica_in_sync(number))
     }
 
     /// Publishes what came while the slot was being handed over and was not.
@@ -219,12 +219,12 @@ impl Slots {
     pub(crate) fn give_up_publishes(&mut self, number: u16, now: Instant) {
         if let Some(Slot::Owner(book)) = self.slots.get_mut(&number) {
             for ask in book.overdue(now) {
-                self.answer(ask, Answer::Published(Err(Refusal::Timeout)));
+                self.cx.outputs.answer(ask, Answer::Published(Err(Refusal::Timeout)));
             }
         }
         let lead = self.seats.get_mut(&number).and_then(Seat::lead_mut);
         for (ask, refusal) in lead.map(|lead| lead.held.give_up(now)).unwrap_or_default() {
-            self.answer(ask, refusal);
+            self.cx.outputs.answer(ask, refusal);
         }
     }
 
@@ -232,12 +232,12 @@ impl Slots {
     fn send_newest(&mut self, number: u16, now: Instant) {
         let (lineage, space) = (self.lineage_of(number), self.space_to_owner(number));
         if space == 0 {
-            self.pace.wait(number);
+            self.cx.pace.wait(number);
         } else if let Some((owner, follower)) = self.reachable(number)
             && !follower.again
             && let Some(frame) = follower.unanswered.newest_to_send(lineage, now)
         {
-            self.send(owner, number, frame);
+            self.cx.send(owner, number, frame);
         }
     }
 
@@ -247,17 +247,17 @@ impl Slots {
         let Some((owner, follower)) = self.reachable(number) else { return };
         let (frames, more) = follower.unanswered.due_to_send(all, space, lineage, now);
         for frame in frames {
-            self.send(owner, number, frame);
+            self.cx.send(owner, number, frame);
         }
         if more {
-            self.pace.wait(number);
+            self.cx.pace.wait(number);
         }
     }
 
     /// Bytes of publishes that the lane to the slot's owner takes.
     fn space_to_owner(&mut self, number: u16) -> usize {
         let waiting = self.reachable(number).map(|(owner, follower)| (owner, follower.unanswered.bytes()));
-        waiting.map_or(0, |(owner, bytes)| self.pace.space(owner, number, bytes))
+        waiting.map_or(0, |(owner, bytes)| self.cx.pace.space(owner, number, bytes))
     }
 
     /// The lineage that the slot is in, as far as this node knows; 0 = it knows of none.
@@ -269,7 +269,7 @@ impl Slots {
     pub(crate) fn reachable(&mut self, number: u16) -> Option<(NodeId, &mut Follower)> {
         match self.slots.get_mut(&number) {
             Some(Slot::Follower(follower)) => {
-                let owner = follower.owner.filter(|owner| self.links.contains(owner))?;
+                let owner = follower.owner.filter(|owner| self.cx.liveness.is_linked(*owner))?;
                 Some((owner, follower))
             }
             Some(Slot::Owner(_)) | None => None,

@@ -13,6 +13,7 @@ use crate::{
     room::RoomKey,
     slot::{
         Found, Slot, Slots, Stamp,
+        context::Due,
         log::{MERGED, Range, RoomFacts},
         read::{Early, PendingJoin},
     },
@@ -27,7 +28,7 @@ impl Slots {
     pub fn handle_frame(&mut self, from: NodeId, bytes: &Bytes, now: Instant, now_ms: u64) -> Result<(), DecodeError> {
         // The lane's buffer holds many frames; a copy keeps one quiet room from pinning all of it.
         let bytes = Bytes::copy_from_slice(bytes);
-        self.note_heard(from, now);
+        self.cx.liveness.note_heard(from, now);
         if Notice::is(&bytes) {
             return Notice::decode(&bytes).map(|notice| self.handle_notice(from, notice));
         }
@@ -74,7 +75,7 @@ impl Slots {
                     && let Some(room) = owner.rooms.get_mut(&room)
                 {
                     room.nodes.retain(|node| *node != from);
-                    self.due_leases.insert(slot);
+                    self.cx.outputs.schedule(Due::Leases, slot);
                 }
             }
             Control::InterestAck { room, lineage, head, last } => {
@@ -101,7 +102,7 @@ impl Slots {
             Control::InterestLost(slot) => self.handle_interest_lost(from, slot, now),
             Control::Presence { room, said } => self.handle_said(from, &key(room)?, said, now, now_ms)?,
             Control::Slot { slot, say } => self.handle_say(from, slot, say, now, now_ms),
-            Control::Told { shard, of, lane } => self.handle_told(from, (shard, of), lane, now),
+            Control::Told { shard, of, lane } => self.cx.liveness.handle_told(from, (shard, of), lane, now),
             Control::LeaseAsk { room } => {
                 self.handle_lease_ask(from, &key(room)?, now);
             }
@@ -126,8 +127,8 @@ impl Slots {
         }
         let RoomFacts { lineage, head, last } = owner.facts(room);
         let ack = Control::InterestAck { room: room.as_bytes(), lineage, head, last }.encode();
-        self.send(from, number, ack);
-        self.due_leases.insert(number);
+        self.cx.send(from, number, ack);
+        self.cx.outputs.schedule(Due::Leases, number);
     }
 
     /// Says to the owner that this node wants `room`.
@@ -135,7 +136,7 @@ impl Slots {
         let Some((owner, follower)) = self.reachable(number) else { return };
         if let Some(Followed { stream: Stream::Asking { asked_at, .. }, .. }) = follower.rooms.get_mut(room) {
             *asked_at = Some(now);
-            self.send(owner, number, Control::InterestAdd { room: room.as_bytes() }.encode());
+            self.cx.send(owner, number, Control::InterestAdd { room: room.as_bytes() }.encode());
         }
     }
 
@@ -148,7 +149,7 @@ impl Slots {
         }
         let Some(followed) = follower.rooms.get_mut(room) else {
             // Everybody left before the answer came.
-            return self.send(from, number, Control::InterestDrop { room: room.as_bytes() }.encode());
+            return self.cx.send(from, number, Control::InterestDrop { room: room.as_bytes() }.encode());
         };
         if followed.is_following() {
             return;
@@ -156,7 +157,7 @@ impl Slots {
         let known = followed.lineage;
         if known == Some(facts.lineage) && facts.last > followed.last {
             followed.head = facts.head;
-            let (after, size) = (followed.last, self.config.limits.kept(room).size);
+            let (after, size) = (followed.last, self.cx.config.limits.kept(room).size);
             let (upto, of) = (facts.last, facts.lineage);
             return self.fill(room, Range { after, upto, of, count: size, newest: true, size, oldest_ms: 0 });
         }
@@ -184,7 +185,7 @@ impl Slots {
 
     /// A frame the owner stamped.
     fn handle_stamped(&mut self, from: NodeId, frame: &Arc<Frame>, now: Instant) {
-        let limits = self.config.limits.clone();
+        let limits = self.cx.config.limits.clone();
         let Some(Slot::Follower(follower)) = self.slots.get_mut(&frame.slot) else { return };
         if follower.owner != Some(from) {
             return;
@@ -200,7 +201,7 @@ impl Slots {
             Stream::Following | Stream::Asking { whole: true, .. } => match followed.accept(frame, &limits) {
                 Accepted::Next => {
                     let shards = followed.shards;
-                    self.deliver(shards, frame);
+                    self.cx.outputs.deliver(shards, frame);
                 }
                 Accepted::Repeat => {}
                 Accepted::Gap => self.ask_again_now(&frame.room, now),
@@ -240,16 +241,16 @@ impl Slots {
     }
 
     fn fill(&mut self, room: &RoomKey, range: Range) {
-        let read = self.next_read + 1;
+        let read = self.cx.outputs.next_id();
         if let Some(followed) = self.followed(room) {
             followed.stream = Stream::Filling { read, upto: range.upto, held: Held::default() };
         }
-        self.fetch_missing(room, range);
+        self.fetch_missing(read, room, range);
     }
 
     /// What was missing, from the owner. Joins wait one tick longer: their turn comes with the next answer.
     pub(crate) fn handle_filled(&mut self, room: &RoomKey, read: u64, facts: RoomFacts, found: Found) {
-        let limits = self.config.limits.clone();
+        let limits = self.cx.config.limits.clone();
         let Some(followed) = self.followed(room) else { return };
         let Stream::Filling { read: expected, upto, held } = &mut followed.stream else { return };
         if *expected != read {
@@ -281,8 +282,8 @@ impl Slots {
         }
         for new in news {
             match new {
-                Ok(frame) => self.deliver(shards, &frame),
-                Err(n) => self.gap_at(room, shards, Stamp { lineage: facts.lineage, n }),
+                Ok(frame) => self.cx.outputs.deliver(shards, &frame),
+                Err(n) => self.cx.outputs.gap_at(room, shards, Stamp { lineage: facts.lineage, n }),
             }
         }
         if broken {

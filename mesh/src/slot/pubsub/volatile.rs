@@ -21,7 +21,6 @@ use std::{
     time::{Duration, Instant},
 };
 
-use bytes::Bytes;
 use smallvec::SmallVec;
 
 use super::subscriber::Follower;
@@ -29,7 +28,8 @@ use crate::{
     NodeId,
     room::RoomKey,
     slot::{
-        Answer, Ask, Output, Slot, Slots, Stamp, lane_of,
+        Answer, Ask, Slot, Slots, Stamp,
+        context::Due,
         log::{Granted, Nodes},
     },
     wire::{
@@ -79,35 +79,35 @@ impl Slots {
             Slot::Follower(follower) => {
                 let (way, owner) = (follower.way(&shown, now), follower.owner);
                 let shards = follower.rooms.get(&shown.room).map(|room| room.shards).unwrap_or_default();
-                self.deliver(shards, &shown);
+                self.cx.outputs.deliver(shards, &shown);
                 match way {
                     Way::Direct(nodes, renew) => {
-                        self.toss_to(&nodes, &shown);
+                        self.cx.toss_to(&nodes, &shown);
                         if let (Some(owner), true) = (owner, renew) {
-                            self.send(owner, number, Control::LeaseAsk { room: shown.room.as_bytes() }.encode());
+                            self.cx.send(owner, number, Control::LeaseAsk { room: shown.room.as_bytes() }.encode());
                         }
                     }
                     Way::Owner => {
                         let frame = Frame { term: 0, ..(*shown).clone() };
-                        self.toss(owner, number, &frame.encode());
+                        self.cx.toss(owner, number, &frame.encode());
                     }
                 }
             }
         }
-        self.answer(ask, Answer::Published(Ok(Stamp { lineage: 0, n: 0 })));
+        self.cx.outputs.answer(ask, Answer::Published(Ok(Stamp { lineage: 0, n: 0 })));
     }
 
     /// A message of another node, which takes this one for the owner.
     pub(crate) fn handle_volatile_publish(&mut self, from: NodeId, frame: Frame, now: Instant) {
         let (number, oseq) = (frame.slot, frame.origin.oseq);
         if let Slot::Follower(_) = self.slot(number) {
-            self.unreached += 1;
+            self.cx.stats.unreached += 1;
             if let Some(term) = self.seats.get(&number).map(|seat| seat.term) {
-                self.say_to(number, from, Say::Exists(term));
+                self.cx.say_to(number, from, Say::Exists(term));
             }
             return;
         }
-        self.released_for_peers += 1;
+        self.cx.stats.released_for_peers += 1;
         let shown = Arc::new(Frame { term: NO_TERM, ..frame });
         self.spread(&shown, Some(from));
         self.grant(from, &shown.room, oseq, now);
@@ -124,8 +124,8 @@ impl Slots {
             Some(_) | None => return,
         };
         // Its own members have it.
-        if origin != self.config.node {
-            self.deliver(shards.unwrap_or_default(), frame);
+        if origin != self.cx.config.node {
+            self.cx.outputs.deliver(shards.unwrap_or_default(), frame);
         }
     }
 
@@ -135,25 +135,8 @@ impl Slots {
         let Some(room) = book.rooms.get(&frame.room) else { return };
         let shards = room.shards;
         let nodes: Nodes = room.nodes.iter().copied().filter(|node| Some(*node) != without).collect();
-        self.toss_to(&nodes, frame);
-        self.deliver(shards, frame);
-    }
-
-    fn toss_to(&mut self, nodes: &[NodeId], frame: &Frame) {
-        if nodes.is_empty() {
-            return;
-        }
-        let bytes = frame.encode();
-        for node in nodes {
-            self.toss(Some(*node), frame.slot, &bytes);
-        }
-    }
-
-    fn toss(&mut self, to: Option<NodeId>, slot: u16, frame: &Bytes) {
-        match to.filter(|to| self.links.contains(to)) {
-            Some(to) => self.outputs.push_back(Output::Toss { to, lane: lane_of(slot), frame: frame.clone() }),
-            None => self.unreached += 1,
-        }
+        self.cx.toss_to(&nodes, frame);
+        self.cx.outputs.deliver(shards, frame);
     }
 
     /// A lessee wants its lease longer.
@@ -165,7 +148,7 @@ impl Slots {
 
     /// As owner: tells an origin who wants the room, and that it will hear of changes; `false` if nobody does.
     fn grant(&mut self, to: NodeId, room: &RoomKey, upto: u64, now: Instant) -> bool {
-        let me = self.config.node;
+        let me = self.cx.config.node;
         let Some(Slot::Owner(book)) = self.slots.get_mut(&room.slot()) else { return false };
         let wanted = book.wanted_by(room, me);
         if wanted.is_empty() {
@@ -185,13 +168,13 @@ impl Slots {
         let others = wanted.iter().filter(|node| **node != to);
         let nodes: Vec<u8> = others.flat_map(|node| node.0.to_be_bytes()).collect();
         let nodes = (!wanted.is_empty()).then_some(nodes.as_slice());
-        self.send(to, room.slot(), Control::Lease { room: room.as_bytes(), upto, nodes }.encode());
+        self.cx.send(to, room.slot(), Control::Lease { room: room.as_bytes(), upto, nodes }.encode());
     }
 
     /// Tells lessees what has changed in this turn.
     pub(crate) fn say_leases(&mut self) {
-        let me = self.config.node;
-        for number in std::mem::take(&mut self.due_leases) {
+        let me = self.cx.config.node;
+        for number in self.cx.outputs.take_due(Due::Leases) {
             self.compare_occupied(number);
             let Some(Slot::Owner(book)) = self.slots.get_mut(&number) else { continue };
             for (room, wanted, lessees) in book.changed_leases(me) {

@@ -60,17 +60,19 @@ impl Slots {
         if !self.seats.get(&number).is_some_and(waits) || self.inherits(number) {
             return;
         }
-        let (Some(lead), Some(now)) = (self.seats.get_mut(&number).and_then(|seat| seat.lead_mut()), self.now) else {
+        let (Some(lead), Some(now)) =
+            (self.seats.get_mut(&number).and_then(|seat| seat.lead_mut()), self.cx.timers.now())
+        else {
             return;
         };
         for early in std::mem::take(&mut lead.early) {
             match early {
                 Early::Interest(node, room) => {
-                    if self.links.contains(&node) {
+                    if self.cx.liveness.is_linked(node) {
                         self.handle_interest(node, &room);
                     }
                 }
-                Early::Asked(room, asker) => self.read_again(&room, asker, now, self.now_ms),
+                Early::Asked(room, asker) => self.read_again(&room, asker, now, self.cx.timers.now_ms()),
                 Early::Read(request, room, range) => self.read_for(request, room, range),
             }
         }

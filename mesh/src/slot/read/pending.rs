@@ -24,7 +24,7 @@ impl Slots {
         }
         let until = reading.asker.deadline();
         let led_elsewhere = matches!(self.slots.get(&reading.room.slot()), Some(Slot::Follower(_)));
-        if led_elsewhere && until.zip(self.now).is_some_and(|(until, now)| now < until) {
+        if led_elsewhere && until.zip(self.cx.timers.now()).is_some_and(|(until, now)| now < until) {
             self.unheard.push((reading.room.clone(), reading.asker));
         } else {
             self.cannot_ask(reading.asker);
@@ -75,8 +75,8 @@ impl Slots {
     /// Tells whoever waits that there is no answer.
     pub(crate) fn cannot_ask(&mut self, asker: Asker) {
         match asker {
-            Asker::Join(join) => self.answer(join.ask, Answer::Joined(Err(UNREACHABLE))),
-            Asker::Page(page) => self.answer(page.ask, Answer::History(Err(UNREACHABLE))),
+            Asker::Join(join) => self.cx.outputs.answer(join.ask, Answer::Joined(Err(UNREACHABLE))),
+            Asker::Page(page) => self.cx.outputs.answer(page.ask, Answer::History(Err(UNREACHABLE))),
             Asker::Peer(request) => self.cannot_read(request),
             Asker::Stream => {}
         }
@@ -95,7 +95,7 @@ impl Slots {
         match asker {
             Asker::Join(join) => self.join(room, join, now, now_ms),
             Asker::Page(page) => self.read_page(room, page, now_ms),
-            Asker::Peer(request) => self.respond(request, &Reply::Unavailable),
+            Asker::Peer(request) => self.cx.outputs.respond(request, Reply::Unavailable.encode()),
             // The new owner's answer to our interest finds out again what is missing.
             Asker::Stream => {}
         }

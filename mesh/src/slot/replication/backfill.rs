@@ -13,7 +13,8 @@ use bytes::Bytes;
 use crate::{
     NodeId,
     slot::{
-        Effect, Output, Scanned, Slots,
+        Effect, Scanned, Slots,
+        context::Due,
         election::{Copy, Durability, Hole, Role, Seat, Source},
         log::Book,
     },
@@ -34,7 +35,6 @@ pub(crate) use page::{RoomsPage, put_frame, take_frame};
 pub(crate) use requests::Requests;
 use requests::Running;
 use source::REFUSED;
-pub(crate) use source::Scanner;
 
 impl Slots {
     /// The replica meets the owner of its term, who has committed up to `at`, a frame and the term that stamped it. The replica
@@ -49,9 +49,9 @@ impl Slots {
         if let Some(book) = copy.book.as_mut().filter(|book| agrees(book)) {
             let before = std::mem::replace(&mut book.term, term).lineage;
             if !self.pasts.contains_key(&number) {
-                let complete = copy.hole == Hole::Closed && self.disk.complete_log(number) == Some(before);
-                let hole = (!complete).then(|| self.disk.prefix(number, before).unwrap_or(0));
-                self.disk.mark(number, term.lineage, hole, &mut self.outputs);
+                let complete = copy.hole == Hole::Closed && self.cx.disk.complete_log(number) == Some(before);
+                let hole = (!complete).then(|| self.cx.disk.prefix(number, before).unwrap_or(0));
+                self.cx.disk.mark(number, term.lineage, hole, &mut self.cx.outputs);
             }
             if copy.hole != Hole::Closed {
                 // The backfill continues, perhaps from another owner.
@@ -61,13 +61,13 @@ impl Slots {
             (copy.book, copy.whole, copy.fence) = (Some(Book::new(term, at.0, at.1)), false, at.0);
             copy.restart();
             self.pasts.remove(&number);
-            if self.disk.prefix(number, term.lineage).is_none() && self.disk.holds(number) {
+            if self.cx.disk.prefix(number, term.lineage).is_none() && self.cx.disk.holds(number) {
                 // The owner may lack some of these frames.
                 self.pasts.insert(number, Vec::new());
             } else if at.0 == 0 {
                 // The slot is new: all its frames arrive in the lane.
                 copy.hole = Hole::Closed;
-                self.disk.mark(number, term.lineage, None, &mut self.outputs);
+                self.cx.disk.mark(number, term.lineage, None, &mut self.cx.outputs);
             } else {
                 self.open_hole(number);
             }
@@ -79,15 +79,15 @@ impl Slots {
     /// Marks a replica's disk as incomplete behind its prefix of the log. This must precede the append of newer frames.
     fn open_hole(&mut self, number: u16) {
         if let Some(Seat { term, role: Role::Copies(_), .. }) = self.seats.get(&number) {
-            let prefix = self.disk.prefix(number, term.id.lineage).unwrap_or(0);
-            self.disk.mark(number, term.id.lineage, Some(prefix), &mut self.outputs);
+            let prefix = self.cx.disk.prefix(number, term.id.lineage).unwrap_or(0);
+            self.cx.disk.mark(number, term.id.lineage, Some(prefix), &mut self.cx.outputs);
         }
     }
 
     /// Takes the next step of a replica that is not in sync: queues a request for a page, or has the store confirm the copy.
     pub(crate) fn continue_copy(&mut self, number: u16) {
         let Some(copy) = self.seats.get_mut(&number).and_then(Seat::copy_mut).filter(|copy| copy.met) else { return };
-        if let (Hole::Closed, false, Some(book)) = (&copy.hole, self.disk.is_complete(number), &copy.book) {
+        if let (Hole::Closed, false, Some(book)) = (&copy.hole, self.cx.disk.is_complete(number), &copy.book) {
             // The store lost frames that it had.
             copy.fence = book.shown;
             copy.restart();
@@ -96,9 +96,9 @@ impl Slots {
         if copy.hole.asks() {
             self.requests.want(number);
         } else if copy.hole == Hole::Closed && copy.durability == Durability::Unknown {
-            self.next_read += 1;
-            copy.durability = Durability::Requested(self.next_read);
-            self.outputs.push(Effect::Confirm { slot: number, id: self.next_read });
+            let id = self.cx.outputs.next_id();
+            copy.durability = Durability::Requested(id);
+            self.cx.outputs.push(Effect::Confirm { slot: number, id });
         }
     }
 
@@ -107,7 +107,9 @@ impl Slots {
         let copy = self.seats.get_mut(&slot).and_then(Seat::copy_mut);
         if let Some(copy) = copy.filter(|copy| copy.durability == Durability::Requested(id)) {
             copy.durability = if durable { Durability::Confirmed } else { Durability::Unknown };
-            self.due_acks.extend(durable.then_some(slot));
+            if durable {
+                self.cx.outputs.schedule(Due::Ack, slot);
+            }
         }
         // The store has just emptied its queue.
         self.ask_for_copies();
@@ -116,7 +118,7 @@ impl Slots {
     /// The running store lost an unknown part of its content. Replicas here fetch their slots again, and owners hand theirs
     /// over to a replica that is in sync.
     pub fn handle_store_loss(&mut self) {
-        self.disk.lose(&mut self.outputs);
+        self.cx.disk.lose(&mut self.cx.outputs);
         let copies = self.seats.iter().filter(|(_, seat)| matches!(seat.role, Role::Copies(_)));
         for number in copies.map(|(number, _)| *number).collect::<Vec<_>>() {
             self.requests.cancel(number);
@@ -130,14 +132,14 @@ impl Slots {
                 }
             }
             self.continue_copy(number);
-            self.due_acks.insert(number);
+            self.cx.outputs.schedule(Due::Ack, number);
         }
     }
 
     /// Sends requests for the waiting slots, as many as the store has room for.
     pub(crate) fn ask_for_copies(&mut self) {
-        while let Some(slot) = self.requests.next(self.stores.backfill_window()) {
-            let Some((from, page)) = self.next_page(slot).filter(|(from, _)| self.links.contains(from)) else {
+        while let Some(slot) = self.requests.next(self.cx.stores.backfill_window()) {
+            let Some((from, page)) = self.next_page(slot).filter(|(from, _)| self.cx.liveness.is_linked(*from)) else {
                 continue;
             };
             let request = match page.hole {
@@ -147,10 +149,8 @@ impl Slots {
                 }
                 Hole::Brought | Hole::Closed => continue,
             };
-            self.next_read += 1;
-            self.requests
-                .start(self.next_read, Running { slot, hole: page.hole, by_offset: self.stores.is_current(from) });
-            self.outputs.push_back(Output::Fetch { read: self.next_read, from, request });
+            let id = self.cx.outputs.fetch(from, request);
+            self.requests.start(id, Running { slot, hole: page.hole, by_offset: self.cx.stores.is_current(from) });
         }
     }
 
@@ -172,8 +172,8 @@ impl Slots {
     /// The offset after which a replica needs the frames of its source.
     fn backfill_since(&self, number: u16) -> u64 {
         let Some(seat @ Seat { role: Role::Copies(copy), .. }) = self.seats.get(&number) else { return 0 };
-        let by_offset = source_of(seat, copy).is_some_and(|source| self.stores.is_current(source));
-        self.disk.prefix(number, seat.term.id.lineage).filter(|_| by_offset).unwrap_or(0)
+        let by_offset = source_of(seat, copy).is_some_and(|source| self.cx.stores.is_current(source));
+        self.cx.disk.prefix(number, seat.term.id.lineage).filter(|_| by_offset).unwrap_or(0)
     }
 
     /// The source of the pages so far is silent or refuses: the backfill starts again with another.
@@ -220,7 +220,7 @@ impl Slots {
         match (page, &copy.hole) {
             (Page::Rooms(page), Hole::Rooms(_)) => {
                 let more = page.more.clone();
-                page.merge_into(book, copy.fence, &self.config.limits, now);
+                page.merge_into(book, copy.fence, &self.cx.config.limits, now);
                 copy.hole = if more.is_empty() { Hole::Disk(since) } else { Hole::Rooms(more) };
             }
             (Page::Disk(scanned), Hole::Compared(_)) => {
@@ -233,16 +233,16 @@ impl Slots {
                 copy.hole = if is_last { Hole::Closed } else { Hole::Disk(next) };
                 for frame in frames.into_iter().filter(|frame| frame.n <= fence) {
                     let bytes = frame.encode();
-                    self.disk.append(frame, bytes, &mut self.outputs);
+                    self.cx.disk.append(frame, bytes, &mut self.cx.outputs);
                 }
                 if is_last || request.by_offset {
-                    self.disk.mark(number, lineage, (!is_last).then_some(next), &mut self.outputs);
+                    self.cx.disk.mark(number, lineage, (!is_last).then_some(next), &mut self.cx.outputs);
                 }
             }
             // It is the reply to another kind of request.
             (Page::Rooms(_) | Page::Disk(_), _) => return,
         }
-        self.progress.advance();
+        self.cx.stats.progress.advance();
         self.look_at_past(number, now, now_ms);
         self.continue_copy(number);
     }

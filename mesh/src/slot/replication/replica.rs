@@ -12,8 +12,8 @@ use crate::{
     NodeId,
     slot::{
         Answer, Output, Slot, Slots, Stamp,
+        context::{Due, lane_of},
         election::{Role, Seat, Source},
-        lane_of,
         log::Waiter,
     },
     wire::{
@@ -30,11 +30,11 @@ impl Slots {
     /// The owner of our term says where it goes on from. What is held and agrees is kept; else the copy is made anew. Whether it was
     /// heard for the first time.
     pub(crate) fn meet(&mut self, number: u16, from: Life, term: &Term, at: (u64, TermId), base: u64) -> bool {
-        let me = self.me();
+        let me = self.cx.me();
         let Some(seat) = self.seats.get_mut(&number) else { return false };
         if seat.term != *term || term.triple.owner != from {
             let newer = seat.term;
-            self.say(number, from, Say::Exists(newer));
+            self.cx.say(number, from, Say::Exists(newer));
             return false;
         }
         if seat.let_take_over(me) {
@@ -45,7 +45,7 @@ impl Slots {
             self.begin_copy(number, term.id, at, base);
         }
         if term.triple.has(me) {
-            self.due_acks.insert(number);
+            self.cx.outputs.schedule(Due::Ack, number);
         }
         first
     }
@@ -58,7 +58,7 @@ impl Slots {
         if seat.term.id != id || owner.node != from {
             if seat.term.id.lineage == id.lineage && seat.term.id.number > id.number {
                 let term = seat.term;
-                self.say_to(number, from, Say::Exists(term));
+                self.cx.say_to(number, from, Say::Exists(term));
             }
             return;
         }
@@ -67,7 +67,7 @@ impl Slots {
         {
             book.take(frame, bytes, id);
             copy.look();
-            self.due_acks.insert(number);
+            self.cx.outputs.schedule(Due::Ack, number);
         }
     }
 
@@ -85,7 +85,7 @@ impl Slots {
         let term = seat.term;
         if term.id != id {
             // It missed something.
-            return self.say(number, from, Say::Exists(term));
+            return self.cx.say(number, from, Say::Exists(term));
         }
         if let Role::Watches(kept) = &mut seat.role {
             // Once the new replica has all, nobody needs what we had as the replica before it.
@@ -124,7 +124,7 @@ impl Slots {
 
     /// Frames up to there were shown: they are history here, too.
     pub(crate) fn note_shown(&mut self, number: u16, n: u64, now: Instant, now_ms: u64) {
-        let limits = self.config.limits.clone();
+        let limits = self.cx.config.limits.clone();
         let Some(book) = self.seats.get_mut(&number).and_then(Seat::held_mut) else { return };
         while let Some(tailed) = book.show_next(n, &limits, now_ms) {
             book.remember(&tailed.frame, now);
@@ -134,7 +134,7 @@ impl Slots {
                     continue;
                 }
                 let bytes = plain(&tailed.keep);
-                self.disk.append(tailed.frame, bytes, &mut self.outputs);
+                self.cx.disk.append(tailed.frame, bytes, &mut self.cx.outputs);
             }
         }
     }
@@ -164,23 +164,23 @@ impl Slots {
         let Some(seat) = self.seats.get_mut(&number) else { return };
         let term = seat.term;
         let (Some(replica), Some(lead)) = (term.triple.replica, seat.lead_mut()) else { return };
-        if self.generations.get(&replica.node) != Some(&replica.generation) {
+        if !self.cx.liveness.reaches(replica) {
             return;
         }
         let Some(Slot::Owner(book)) = self.slots.get_mut(&number) else { return };
         let acked = lead.acked.unwrap_or(0);
         let Some(window_end) = book.tail.front().map(|first| first.start + WINDOW_BYTES) else { return };
         for tailed in book.behind(acked.max(lead.sent)).take_while(|tailed| tailed.start < window_end) {
-            if !self.pace.has_room(replica.node, number) {
-                return self.pace.wait(number);
+            if !self.cx.pace.has_room(replica.node, number) {
+                return self.cx.pace.wait(number);
             }
             if tailed.said_in != term.id {
                 (tailed.keep, tailed.said_in) = (encode_keep(term.id, &tailed.frame), term.id);
             }
             lead.sent = tailed.frame.n;
             let (to, lane, frame) = (replica.node, lane_of(number), tailed.keep.clone());
-            self.pace.note(to, lane, frame.len());
-            self.outputs.push_back(Output::Send { to, lane, frame });
+            self.cx.pace.note(to, lane, frame.len());
+            self.cx.outputs.push_back(Output::Send { to, lane, frame });
         }
     }
 
@@ -189,10 +189,10 @@ impl Slots {
         let Some(seat) = self.seats.get(&number) else { return };
         let (false, Some(lead)) = (seat.gives_way(), seat.lead()) else { return };
         let upto = if seat.is_alone() { u64::MAX } else { lead.acked.unwrap_or(0) };
-        let limits = self.config.limits.clone();
+        let limits = self.cx.config.limits.clone();
         let mut shown = false;
-        while self.may_show(number, upto, now_ms)
-            && let Some(Slot::Owner(book)) = self.slots.get_mut(&number)
+        while let Some(Slot::Owner(book)) = self.slots.get_mut(&number)
+            && self.cx.pace.may_show(number, book, upto, now_ms)
             && let Some(tailed) = book.show_next(upto, &limits, now_ms)
         {
             shown = true;
@@ -204,17 +204,17 @@ impl Slots {
             }
         }
         if shown {
-            self.due_shown.insert(number);
+            self.cx.outputs.schedule(Due::Commit, number);
         }
         self.answer_early(number);
     }
 
     fn tell_waiter(&mut self, number: u16, waiter: Waiter, stamp: Stamp) {
         match waiter {
-            Waiter::Here(ask, _) => self.answer(ask, Answer::Published(Ok(stamp))),
+            Waiter::Here(ask, _) => self.cx.outputs.answer(ask, Answer::Published(Ok(stamp))),
             Waiter::There { node, shard, oseq } => {
                 let Stamp { lineage, n } = stamp;
-                self.send(node, number, Control::Published { slot: number, shard, oseq, lineage, n }.encode());
+                self.cx.send(node, number, Control::Published { slot: number, shard, oseq, lineage, n }.encode());
             }
         }
     }
@@ -229,27 +229,27 @@ impl Slots {
             .get(&frame.room)
             .map_or_else(Default::default, |room| (room.nodes.clone(), room.shards, room.delivered));
         for node in nodes {
-            self.send(node, number, bytes.clone());
+            self.cx.send(node, number, bytes.clone());
         }
-        if self.config.limits.kept(&frame.room).size > 0 {
-            self.disk.append(frame.clone(), bytes.clone(), &mut self.outputs);
+        if self.cx.config.limits.kept(&frame.room).size > 0 {
+            self.cx.disk.append(frame.clone(), bytes.clone(), &mut self.cx.outputs);
         }
         if frame.n > delivered {
-            self.deliver(shards, frame);
+            self.cx.outputs.deliver(shards, frame);
         }
     }
 
     /// Says what a turn has brought: acks to owners, to replicas what was shown, and to lessees who wants their rooms.
     pub(crate) fn say_due(&mut self) {
-        let (mut acks, shown) = (std::mem::take(&mut self.due_acks), std::mem::take(&mut self.due_shown));
-        if self.stores.has_acks_to_release() {
-            acks.append(&mut self.stores.release_acks());
+        let (mut acks, shown) = (self.cx.outputs.take_due(Due::Ack), self.cx.outputs.take_due(Due::Commit));
+        if self.cx.stores.has_acks_to_release() {
+            acks.append(&mut self.cx.stores.release_acks());
         }
         for number in acks {
             let Some(seat) = self.seats.get_mut(&number) else { continue };
             let term = seat.term;
             let (n, whole, tell) = match &mut seat.role {
-                Role::Copies(_) if self.stores.withholds(number) => continue,
+                Role::Copies(_) if self.cx.stores.withholds(number) => continue,
                 Role::Copies(copy) => {
                     let n = copy.book.as_ref().filter(|_| copy.met).map(|book| book.n);
                     let tell = copy.met && copy.is_in_sync() && copy.source == Source::Owner;
@@ -258,9 +258,9 @@ impl Slots {
                 Role::Leads(_) | Role::Watches(_) => (None, false, false),
             };
             let ack = Say::Ack { term: term.id, n, whole };
-            self.say(number, term.triple.owner, ack);
+            self.cx.say(number, term.triple.owner, ack);
             if let (true, Some(witness)) = (tell, term.triple.witness) {
-                self.say(number, witness, ack);
+                self.cx.say(number, witness, ack);
             }
         }
         for number in shown {
@@ -269,7 +269,7 @@ impl Slots {
             };
             if let (term, Some(replica)) = (seat.term, seat.term.triple.replica) {
                 let n = book.shown;
-                self.say(number, replica, Say::Shown { term: term.id, n });
+                self.cx.say(number, replica, Say::Shown { term: term.id, n });
             }
         }
         self.say_leases();

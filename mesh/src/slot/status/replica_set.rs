@@ -21,10 +21,10 @@ impl Slots {
         };
         let Some(seat) = self.seats.get(&number) else {
             // A node that has no others needs no votes.
-            let term = led.map(|id| alone(id, self.me()));
+            let term = led.map(|id| alone(id, self.cx.me()));
             return Seats { term, part: term.map_or(Part::None, |_| Part::Owner { copied: false }) };
         };
-        let me = self.me();
+        let me = self.cx.me();
         let part = match &seat.role {
             Role::Leads(_) => Part::Owner { copied: self.has_two_copies(number) },
             Role::Copies(copy) => Part::Replica { whole: copy.is_in_sync() },

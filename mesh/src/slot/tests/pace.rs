@@ -16,7 +16,7 @@ struct Scene {
 impl Scene {
     fn of(rooms: usize) -> Scene {
         let mut world = World::new(3);
-        let table = world.nodes[0].slots.table.clone().unwrap();
+        let table = world.nodes[0].slots.cx.liveness.table().cloned().unwrap();
         let far = 2;
         let fits = |room: &RoomKey| {
             let [owner, _, third] = table.triple(room.slot());

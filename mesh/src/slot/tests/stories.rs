@@ -494,7 +494,7 @@ fn history_past_its_age_is_not_shown_and_counts_as_missing() {
 #[test]
 fn a_join_while_the_link_is_broken_waits_for_the_owner() {
     let (mut world, room) = (World::new(3), room_of(0, 3));
-    let watches = world.nodes[0].slots.table.as_ref().unwrap().triple(room.slot())[2].unwrap().0;
+    let watches = world.nodes[0].slots.cx.liveness.table().unwrap().triple(room.slot())[2].unwrap().0;
     world.join(watches, &room, Want::Nothing);
     world.settle();
     world.cut(0, watches);
@@ -573,7 +573,7 @@ fn a_frame_that_comes_twice_is_shown_once() {
 fn an_owner_that_cannot_keep_a_message_refuses_it_whoever_publishes() {
     let (mut world, room) = (World::new(2), room_of(0, 2));
     // The other node's disk has a past to be seen to: its copy is not whole yet.
-    world.nodes[1].slots.disk = Disk::new(&[(room.slot(), 5)].into());
+    world.nodes[1].slots.cx.disk = context::Disk::new(&[(room.slot(), 5)].into());
     world.nodes[1].slots.set_store_queue(1, 2);
     world.join(1, &room, Want::Nothing);
     let kept = world.publish_with(1, &room, "kept", 0, "id");
@@ -848,7 +848,7 @@ fn a_question_without_an_answer_does_not_stop_a_stream_that_was_filled_since() {
     let lost = loop {
         world.perform(0);
         world.carry((0, follower));
-        if let Some(read) = world.nodes[usize::from(follower)].slots.outputs.remove_fetch() {
+        if let Some(read) = world.nodes[usize::from(follower)].slots.cx.outputs.remove_fetch() {
             break read;
         }
         world.perform(follower);

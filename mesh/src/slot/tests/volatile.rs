@@ -168,7 +168,7 @@ fn what_meets_a_full_lane_is_gone_and_nobody_says_anything_again() {
     volatile(&mut world, 0, &room, "b");
     assert_eq!(world.live(2, &room), ["a", "b"]);
     assert_eq!(world.live(1, &room), ["a", "lost", "b"]);
-    assert!(world.nodes[0].slots.resync.is_empty());
+    assert!(world.nodes[0].slots.cx.pace.take_overflows().is_empty());
     world.pass(Duration::from_secs(3));
     assert_eq!(world.live(2, &room), ["a", "b"]);
 }

@@ -39,12 +39,15 @@ pub(crate) struct Offer {
 impl Slots {
     /// Advances the offer of a slot that another node owns, if the disk has frames of it.
     pub(crate) fn tend_offer(&mut self, number: u16, owner: Life, now: Instant, now_ms: u64) {
-        if !self.disk.holds(number) {
+        if !self.cx.disk.holds(number) {
             return;
         }
         let is_prefix =
-            self.seats.get(&number).is_some_and(|seat| self.disk.prefix(number, seat.term.id.lineage).is_some());
-        if owner == self.me() || self.is_silent(owner, HEARD, now) || (is_prefix && self.may_need(number)) {
+            self.seats.get(&number).is_some_and(|seat| self.cx.disk.prefix(number, seat.term.id.lineage).is_some());
+        if owner == self.cx.me()
+            || self.cx.liveness.is_silent(owner, HEARD, now)
+            || (is_prefix && self.may_need(number))
+        {
             self.offers.remove(&number);
             return;
         }
@@ -66,8 +69,9 @@ impl Slots {
 
     /// Whether the ring assigns this node a copy of the slot, or will again after its restart.
     fn may_need(&self, number: u16) -> bool {
-        let me = self.config.node;
-        self.is_draining() || self.table.as_ref().is_some_and(|table| table.triple(number)[..2].contains(&Some(me)))
+        let me = self.cx.config.node;
+        self.cx.liveness.is_draining()
+            || self.cx.liveness.table().is_some_and(|table| table.triple(number)[..2].contains(&Some(me)))
     }
 
     /// The owner's reply to whether its replica is in sync.
@@ -79,7 +83,7 @@ impl Slots {
             && body.is_some_and(|body| Seats::decode(body) == Ok(replicated))
             && !self.may_need(number)
         {
-            self.forget(number);
+            self.cx.disk.forget(number, &mut self.cx.outputs);
         }
     }
 
@@ -93,7 +97,7 @@ impl Slots {
                 offer.known = starts.known(u64::MAX);
                 if let Some(lineage) =
                     lineage.filter(|lineage| starts.of(u64::MAX).is_some_and(|term| term.lineage == *lineage))
-                    && self.disk.adopt(number, lineage, &offer.known, &mut self.outputs)
+                    && self.cx.disk.adopt(number, lineage, &offer.known, &mut self.cx.outputs)
                 {
                     self.offers.remove(&number);
                     return;
@@ -111,7 +115,7 @@ impl Slots {
             return self.requests.want(number);
         }
         let (known, places) = (offer.known, std::mem::take(&mut offer.places));
-        let base = self.merge_base(number);
+        let base = self.cx.scans.merge_base(number);
         let Some(into) = self.seats.get(&number).map(|seat| seat.term) else { return };
         if let Some(offer) = self.offers.get_mut(&number) {
             offer.brings = Some(Merge::new(into, known, places, base));

@@ -42,7 +42,7 @@ impl Slots {
             return self.write_anew(number);
         }
         let known = book.starts.known(book.n);
-        if self.disk.adopt(number, book.term.lineage, &known, &mut self.outputs) {
+        if self.cx.disk.adopt(number, book.term.lineage, &known, &mut self.cx.outputs) {
             return self.end_past(number);
         }
         if copy.hole == Hole::Disk(0) && !book.starts.know_all(book.n) {
@@ -51,7 +51,7 @@ impl Slots {
         }
         let places = std::mem::take(&mut copy.places);
         copy.hole = Hole::Brought;
-        let base = self.merge_base(number);
+        let base = self.cx.scans.merge_base(number);
         let Some(seat) = self.seats.get_mut(&number) else { return };
         let term = seat.term;
         if let Some(copy) = seat.copy_mut() {
@@ -62,7 +62,7 @@ impl Slots {
 
     /// Nothing that the owner lacks is on this disk: it gets what the owner's has, and what was shown since.
     pub(crate) fn write_anew(&mut self, number: u16) {
-        self.forget(number);
+        self.cx.disk.forget(number, &mut self.cx.outputs);
         self.offers.remove(&number);
         self.end_past(number);
     }
@@ -73,7 +73,7 @@ impl Slots {
         self.open_hole(number);
         for frame in held {
             let bytes = frame.encode();
-            self.disk.append(frame, bytes, &mut self.outputs);
+            self.cx.disk.append(frame, bytes, &mut self.cx.outputs);
         }
         let since = self.backfill_since(number);
         if let Some(copy) = self.seats.get_mut(&number).and_then(Seat::copy_mut) {

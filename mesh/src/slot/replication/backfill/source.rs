@@ -9,7 +9,8 @@ use bytes::Bytes;
 use super::page::{PageRequest, RoomsPage, encode_disk};
 use crate::{
     slot::{
-        Output, Scanned, Slot, Slots,
+        Scanned, Slot, Slots,
+        context::Scanner,
         election::{Hole, Seat},
         log::Book,
     },
@@ -18,17 +19,6 @@ use crate::{
 
 /// The reply of a node that cannot serve the page.
 pub(super) const REFUSED: [u8; 1] = [0];
-
-/// What a scan of the store is for.
-#[derive(Clone, Copy, Debug)]
-pub(crate) enum Scanner {
-    /// A replica's request for a slot, by the driver's id for it.
-    Peer(u64, u16),
-    /// This node sends its frames of the slot to the owner of another lineage.
-    Merge(u16),
-    /// This node starts a lineage and must recognize the publishes that it already has.
-    Recall(u16),
-}
 
 impl Slots {
     /// Another node requests a page.
@@ -39,7 +29,7 @@ impl Slots {
             return self.refuse(request);
         }
         if hole != Hole::Starts
-            && !self.disk.is_complete(slot)
+            && !self.cx.disk.is_complete(slot)
             && let Some(lead) = self.seats.get_mut(&slot).and_then(Seat::lead_mut)
             && std::mem::replace(&mut lead.refused_replica, true)
         {
@@ -50,28 +40,30 @@ impl Slots {
         let body = match hole {
             Hole::Rooms(after) => RoomsPage::of(book, &after, since).encode(),
             Hole::Starts => RoomsPage::starts_of(book).encode(),
-            Hole::Disk(after) => return self.scan(slot, after, Scanner::Peer(request, slot)),
+            Hole::Disk(after) => {
+                return self.cx.scans.start(slot, after, Scanner::Peer(request, slot), &mut self.cx.outputs);
+            }
             Hole::Replicated | Hole::Compared(_) | Hole::Brought | Hole::Closed => return self.refuse(request),
         };
-        self.outputs.push_back(Output::Respond { request, body });
+        self.cx.outputs.respond(request, body);
     }
 
     /// If this node owns the slot and its store has lost frames of it, what remains counts as the whole log from now on.
     pub(crate) fn accept_store_loss(&mut self, slot: u16) {
         if let Some(Slot::Owner(book)) = self.slots.get(&slot) {
-            self.disk.mark(slot, book.term.lineage, None, &mut self.outputs);
+            self.cx.disk.mark(slot, book.term.lineage, None, &mut self.cx.outputs);
         }
     }
 
     /// This node's book of a slot, if it has everything up to the fence: as the owner, or as the previous replica. The requester
     /// knows that frames up to the fence are committed, so a previous replica commits them here first.
     fn source_book(&mut self, slot: u16, (fence, stamped): (u64, TermId)) -> Option<&Book> {
-        self.disk.complete_log(slot)?;
+        self.cx.disk.complete_log(slot)?;
         if !matches!(self.slots.get(&slot), Some(Slot::Owner(_))) {
             let agrees = |book: &&Book| book.n >= fence && book.starts.of(fence) == Some(stamped);
             self.seats.get(&slot).and_then(Seat::kept).filter(agrees)?;
-            let now = self.now?;
-            self.note_shown(slot, fence, now, self.now_ms);
+            let now = self.cx.timers.now()?;
+            self.note_shown(slot, fence, now, self.cx.timers.now_ms());
         }
         match self.slots.get(&slot) {
             Some(Slot::Owner(book)) => Some(book),
@@ -80,22 +72,16 @@ impl Slots {
     }
 
     fn refuse(&mut self, request: u64) {
-        self.outputs.push_back(Output::Respond { request, body: Bytes::from_static(&REFUSED) });
-    }
-
-    pub(crate) fn scan(&mut self, slot: u16, after: u64, scanner: Scanner) {
-        self.next_read += 1;
-        self.scans.insert(self.next_read, scanner);
-        self.outputs.push_back(Output::Scan { scan: self.next_read, slot, after });
+        self.cx.outputs.respond(request, Bytes::from_static(&REFUSED));
     }
 
     /// The store's reply to `Output::Scan`; `None` = it could not read.
     pub fn handle_scanned(&mut self, scan: u64, scanned: Option<Scanned>, now: Instant, now_ms: u64) {
-        match (self.scans.remove(&scan), scanned) {
+        match (self.cx.scans.finish(scan), scanned) {
             // The scan itself may have found that the store lost frames.
-            (Some(Scanner::Peer(request, slot)), Some(scanned)) if self.disk.is_complete(slot) => {
-                self.progress.advance();
-                self.outputs.push_back(Output::Respond { request, body: encode_disk(&scanned) });
+            (Some(Scanner::Peer(request, slot)), Some(scanned)) if self.cx.disk.is_complete(slot) => {
+                self.cx.stats.progress.advance();
+                self.cx.outputs.respond(request, encode_disk(&scanned));
             }
             (Some(Scanner::Peer(request, _)), _) => self.refuse(request),
             (Some(Scanner::Merge(number)), scanned) => self.handle_merge_scanned(number, scanned, now, now_ms),

@@ -179,7 +179,7 @@ impl Storm {
 
     /// Whether the node's last view has a member that could take its slots.
     pub(super) fn sees_heirs(&self, at: usize) -> bool {
-        self.nodes[at].slots.as_ref().is_some_and(|slots| !slots.members.is_empty())
+        self.nodes[at].slots.as_ref().is_some_and(|slots| slots.cx.liveness.has_members())
     }
 
     /// Whether everybody believes what is true.

@@ -7,7 +7,7 @@ use super::{
     probe::{self, Copying},
     runs::{OWNER, REPLICA, WITNESS},
 };
-use crate::slot::lane_of;
+use crate::slot::context::lane_of;
 
 /// The longest that a moment is waited for.
 const MOST: Ms = 8_000;

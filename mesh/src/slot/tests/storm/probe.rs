@@ -41,7 +41,7 @@ pub(super) fn copying(slots: &Slots) -> Option<Copying> {
     slots.seats.values().find_map(|seat| match &seat.role {
         Role::Copies(copy) if !copy.whole => {
             let Triple { owner, witness, .. } = seat.term.triple;
-            Some(Copying { owner: at(owner), replica: at(slots.me()), witness: witness.map(at), met: copy.met })
+            Some(Copying { owner: at(owner), replica: at(slots.cx.me()), witness: witness.map(at), met: copy.met })
         }
         Role::Copies(_) | Role::Leads(_) | Role::Watches(_) => None,
     })

@@ -1,0 +1,45 @@
+//! Counters that the driver collects for metrics and for the progress of a drain.
+
+use std::time::Duration;
+
+/// The counters of one shard.
+#[derive(Debug, Default)]
+pub(crate) struct Stats {
+    /// Publishes of other nodes that were accepted here.
+    pub(crate) released_for_peers: u64,
+    /// Volatile messages that had no way to a node.
+    pub(crate) unreached: u64,
+    /// How long each slot that this node handed over could not commit.
+    pub(crate) freezes: Vec<Duration>,
+    pub(crate) progress: Progress,
+}
+
+/// Counts the steps of backfill here and on other nodes, by which a draining node sees that its handover advances.
+#[derive(Debug, Default)]
+pub(crate) struct Progress {
+    steps: u64,
+    /// This node has advanced since it last notified the draining nodes.
+    unreported: bool,
+}
+
+impl Progress {
+    /// This node served, stored or transferred a part of a slot's history.
+    pub(crate) fn advance(&mut self) {
+        self.steps += 1;
+        self.unreported = true;
+    }
+
+    pub(crate) fn steps(&self) -> u64 {
+        self.steps
+    }
+
+    /// A peer reported progress of its own.
+    pub(crate) fn note_peer(&mut self) {
+        self.steps += 1;
+    }
+
+    /// Whether this node has advanced since the last call.
+    pub(crate) fn take_unreported(&mut self) -> bool {
+        std::mem::take(&mut self.unreported)
+    }
+}

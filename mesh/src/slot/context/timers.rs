@@ -1,0 +1,131 @@
+//! The clock and the deadlines of one shard: the tick, the heartbeat, the sweep, and the slots that wait for a retry.
+//!
+//! Invariant: no deadline is cancelled. Ticks begin with the first view, so a node without a mesh has none.
+
+use std::{
+    collections::BTreeSet,
+    time::{Duration, Instant},
+};
+
+/// How often the seats are looked at.
+const TICK: Duration = Duration::from_millis(100);
+/// How often this node says that it lives.
+const BEAT: Duration = Duration::from_millis(250);
+/// Timers that come later than this say that this node slept.
+const LATE: Duration = Duration::from_millis(500);
+/// How soon what waits in a slot is looked at again.
+pub(crate) const RETRY: Duration = Duration::from_millis(250);
+/// How often a share of the slots is swept.
+const SWEEP: Duration = Duration::from_secs(1);
+/// Shares of the slots; all are swept once in so many seconds.
+const SWEEP_TURNS: u16 = 16;
+
+/// The periodic deadlines of one shard.
+#[derive(Debug, Default)]
+pub(crate) struct Timers {
+    /// The time at the last look at the seats.
+    now: Option<Instant>,
+    now_ms: u64,
+    ticked: Option<Instant>,
+    ticks: u32,
+    beat_at: Option<Instant>,
+    sweep_at: Option<Instant>,
+    sweep_turn: u16,
+    /// Slots where something waits for an owner or a linger ends.
+    attention: BTreeSet<u16>,
+}
+
+/// A tick that has begun.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Tick {
+    /// The timer fired so late that this node must have been paused.
+    pub(crate) is_late: bool,
+    pub(crate) heartbeat_due: bool,
+}
+
+/// The share of a shard's slots that one sweep visits.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Sweep {
+    turn: u16,
+    shards: u16,
+}
+
+impl Sweep {
+    pub(crate) fn includes(self, slot: u16) -> bool {
+        (slot / self.shards) % SWEEP_TURNS == self.turn
+    }
+}
+
+impl Timers {
+    /// The time of the last timeout or view, for inputs that carry none.
+    pub(crate) fn now(&self) -> Option<Instant> {
+        self.now
+    }
+
+    /// The same time in Unix milliseconds.
+    pub(crate) fn now_ms(&self) -> u64 {
+        self.now_ms
+    }
+
+    pub(crate) fn set_time(&mut self, now: Instant, now_ms: u64) {
+        (self.now, self.now_ms) = (Some(now), now_ms);
+    }
+
+    /// Schedules the first tick, unless ticks have already begun.
+    pub(crate) fn start_ticking(&mut self, now: Instant) {
+        self.ticked.get_or_insert(now);
+    }
+
+    /// When the next tick or sweep is due.
+    pub(crate) fn poll_timeout(&self) -> Option<Instant> {
+        self.sweep_at.into_iter().chain(self.ticked.map(|at| at + TICK)).min()
+    }
+
+    /// Begins a tick if one is due.
+    pub(crate) fn begin_tick(&mut self, now: Instant) -> Option<Tick> {
+        let before = self.ticked.filter(|at| *at + TICK <= now)?;
+        self.ticked = Some(now);
+        let heartbeat_due = self.beat_at.is_none_or(|at| at <= now);
+        if heartbeat_due {
+            self.beat_at = Some(now + BEAT);
+        }
+        Some(Tick { is_late: before + LATE < now, heartbeat_due })
+    }
+
+    pub(crate) fn end_tick(&mut self) {
+        self.ticks = self.ticks.wrapping_add(1);
+    }
+
+    /// True in one of every `period` ticks. Different values of `phase` spread such work over the ticks.
+    pub(crate) fn every(&self, period: u32, phase: u16) -> bool {
+        self.ticks.wrapping_add(u32::from(phase)).is_multiple_of(period)
+    }
+
+    /// Begins a sweep if one is due, on a node with that many shards.
+    pub(crate) fn begin_sweep(&mut self, shards: u8, now: Instant) -> Option<Sweep> {
+        if self.sweep_at.is_some_and(|at| at > now) {
+            return None;
+        }
+        self.sweep_at = Some(now + SWEEP);
+        self.sweep_turn = (self.sweep_turn + 1) % SWEEP_TURNS;
+        Some(Sweep { turn: self.sweep_turn, shards: u16::from(shards.max(1)) })
+    }
+
+    /// The slots that wait for a retry. Each holds its own deadline.
+    pub(crate) fn retries(&self) -> impl Iterator<Item = u16> {
+        self.attention.iter().copied()
+    }
+
+    pub(crate) fn add_retry(&mut self, slot: u16) {
+        self.attention.insert(slot);
+    }
+
+    pub(crate) fn remove_retry(&mut self, slot: u16) {
+        self.attention.remove(&slot);
+    }
+
+    /// Makes sure the next sweep comes.
+    pub(crate) fn sweep_soon(&mut self, now: Instant) {
+        self.sweep_at.get_or_insert(now + RETRY);
+    }
+}
