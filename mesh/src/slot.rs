@@ -12,9 +12,9 @@
 //! - where continuity cannot be proved a slot starts a new lineage, which every live member is told (`Output::Gap`).
 
 use std::{
-    collections::{BTreeMap, HashMap, VecDeque},
+    collections::{BTreeMap, HashMap},
     sync::Arc,
-    time::{Duration, Instant},
+    time::Duration,
 };
 
 use crate::{
@@ -22,7 +22,7 @@ use crate::{
     room::RoomKey,
     wire::{
         message::{Frame, Refusal},
-        triple::{Term, TermId},
+        triple::TermId,
     },
 };
 
@@ -45,7 +45,7 @@ pub use api::{Answer, Config, Effect, Output, Publish};
 pub use cold_start::StoredSlot;
 use cold_start::{Dormant, Saved};
 use context::Context;
-use election::{Moves, Seat};
+use election::{Moves, Terms};
 use log::Book;
 pub use log::{Ask, Found, History, Keep, Limits, Resume, Retention, Scanned, Stamp, Want};
 use presence::Presence;
@@ -53,19 +53,12 @@ use presence::Presence;
 pub(crate) use presence::assert_one_form;
 pub use presence::{Change, Member, Roster};
 pub use pubsub::News;
-use pubsub::{Desk, Follower, count_from};
+use pubsub::{Desk, Follower, OpenSlots, Slot, count_from};
 use read::{Asker, Reading};
 #[cfg(fuzzing)]
 pub(crate) use replication::assert_one_page;
-use replication::{Offer, Requests};
+use replication::{Offer, Owner, Requests};
 pub use status::{COPIES, Census, Handover, HandoverWatch};
-
-#[derive(Debug)]
-#[expect(clippy::large_enum_variant, reason = "every message looks one up: a way further costs more than the room")]
-enum Slot {
-    Owner(Book),
-    Follower(Follower),
-}
 
 /// All slots of one shard of one node. See the module.
 #[derive(Debug)]
@@ -73,12 +66,6 @@ pub struct Slots {
     cx: Context,
     /// Other nodes that the seeds name.
     expected_peers: usize,
-    /// The newest term of every slot that this node has heard of, and its part in it.
-    seats: BTreeMap<u16, Seat>,
-    /// The last terms of lineages that this node went away from.
-    left: BTreeMap<u16, VecDeque<TermId>>,
-    /// Other lineages of slots that this node leads.
-    foreign: BTreeMap<u16, Term>,
     /// Backfill requests to peers, and scans of the own store.
     requests: Requests,
     moves: Moves,
@@ -89,44 +76,36 @@ pub struct Slots {
     offers: BTreeMap<u16, Offer>,
     /// Slots of which this replica's disk may have what the owner lacks, and what is to be written when that is settled.
     pasts: BTreeMap<u16, Vec<Arc<Frame>>>,
-    /// Slots that this node stopped to hand over, and since when nobody could show anything in them.
-    sealed: BTreeMap<u16, Instant>,
-    owners_changed: bool,
-    slots: BTreeMap<u16, Slot>,
+    slots: OpenSlots,
     readings: HashMap<u64, Reading>,
     /// What people of this node asked and nobody answered.
     unheard: Vec<(RoomKey, Asker)>,
     presence: Presence,
     next_oseq: u64,
-    lineages: u64,
     /// News, where somebody wants to hear them.
     desk: Option<Desk>,
+    terms: Terms,
 }
 
 impl Slots {
     /// No slot is open yet; each opens when it is first used.
     pub fn new(config: Config) -> Slots {
         let next_oseq = count_from(config.generation);
-        let lineages = config.seed;
+
         Slots {
+            terms: Terms::new(config.seed),
             presence: Presence::new(config.node, config.limits.ghost),
             expected_peers: 0,
-            seats: BTreeMap::new(),
-            left: BTreeMap::new(),
-            foreign: BTreeMap::new(),
             requests: Requests::default(),
             moves: Moves::default(),
             dormant: Dormant::default(),
             saved: BTreeMap::new(),
             offers: BTreeMap::new(),
             pasts: BTreeMap::new(),
-            sealed: BTreeMap::new(),
-            owners_changed: false,
-            slots: BTreeMap::new(),
+            slots: OpenSlots::default(),
             readings: HashMap::new(),
             unheard: Vec::new(),
             next_oseq,
-            lineages,
             desk: None,
             cx: Context::new(config),
         }
@@ -183,18 +162,14 @@ impl Slots {
 
     /// Rooms this shard asked other owners for.
     pub fn followed_rooms(&self) -> usize {
-        let rooms = |slot: &Slot| match slot {
-            Slot::Owner(_) => 0,
-            Slot::Follower(follower) => follower.rooms.len(),
-        };
-        self.slots.values().map(rooms).sum()
+        self.slots.followers().map(|(_, follower)| follower.rooms.len()).sum()
     }
 
     /// What a node without a mesh saves of each slot at a graceful shutdown; slots that were never opened keep their state. A
     /// cluster node uses [`Slots::save`].
     pub fn to_resume(&self) -> BTreeMap<u16, Resume> {
         let mut resume = self.cx.config.resume.clone();
-        for (number, slot) in &self.slots {
+        for (number, slot) in self.slots.iter() {
             match slot {
                 Slot::Owner(owner) => resume.insert(*number, owner.to_resume()),
                 Slot::Follower(_) => resume.remove(number),
@@ -211,7 +186,7 @@ impl Slots {
     /// The node that orders the slot or is about to: by its term, else by what the disks hold, else by the ring.
     fn owner_of(&self, slot: u16) -> Option<NodeId> {
         let Some(table) = self.cx.liveness.table() else { return Some(self.cx.config.node) };
-        let seats = self.seats.get(&slot).map(|seat| seat.term.triple);
+        let seats = self.terms.get(slot).map(|seat| seat.term.triple);
         let holders = seats.into_iter().flat_map(|triple| [Some(triple.owner), triple.replica]).flatten();
         let holder = holders.into_iter().find(|life| !self.cx.liveness.is_gone(*life));
         let has_failed = |node: NodeId| {
@@ -223,7 +198,7 @@ impl Slots {
     }
 
     fn slot(&mut self, number: u16) -> &mut Slot {
-        if !self.slots.contains_key(&number) {
+        if self.slots.get(number).is_none() {
             if self.cx.liveness.table().is_none() {
                 let book = self.open(number);
                 self.slots.insert(number, Slot::Owner(book));
@@ -233,8 +208,7 @@ impl Slots {
                 self.open_or_follow(number);
             }
         }
-        // The entry exists: it was inserted above.
-        self.slots.entry(number).or_insert_with(|| Slot::Follower(Follower::new(None)))
+        self.slots.entry(number)
     }
 
     /// A slot of a node that has no others.
@@ -242,7 +216,7 @@ impl Slots {
         let book = match self.cx.config.resume.remove(&number) {
             Some(resume) => Book::resume(resume, self.cx.config.started_ms),
             None => {
-                let id = TermId { number: 1, lineage: self.mint_lineage() };
+                let id = TermId { number: 1, lineage: self.terms.mint_lineage() };
                 self.cx.disk.blank(number, id)
             }
         };
@@ -250,9 +224,8 @@ impl Slots {
         book
     }
 
-    /// A lineage no other process mints: a random start, stepped by an odd constant (a full-period sequence).
-    fn mint_lineage(&mut self) -> u64 {
-        self.lineages = self.lineages.wrapping_add(0x9e37_79b9_7f4a_7c15);
-        self.lineages.max(1)
+    /// The owner's view of a slot, if this node owns it in a term.
+    fn owner(&mut self, number: u16) -> Option<Owner<'_>> {
+        Owner::of(number, &mut self.terms, &mut self.slots, &mut self.cx)
     }
 }

@@ -8,9 +8,10 @@ use std::{collections::BTreeMap, time::Instant};
 use bytes::Bytes;
 
 use super::{
-    Resume, Slot, Slots,
+    Resume, Slots,
     election::{Lead, Role, Seat},
     log::Book,
+    pubsub::Slot,
 };
 use crate::{
     NodeId,
@@ -98,7 +99,7 @@ impl Slots {
     /// The state of each slot that a cluster node stores at a graceful shutdown, for [`StoredSlot::saved`]. All effects must have
     /// been performed, and the slots must get no further input.
     pub fn save(&self, now_ms: u64) -> BTreeMap<u16, Bytes> {
-        let current = self.seats.iter().map(|(number, seat)| (*number, self.save_seat(*number, seat, now_ms).encode()));
+        let current = self.terms.iter().map(|(number, seat)| (*number, self.save_seat(*number, seat, now_ms).encode()));
         // State of an earlier process remains valid until this one enters a later term.
         current.chain(self.saved.iter().map(|(number, saved)| (*number, saved.encode()))).collect()
     }
@@ -111,7 +112,7 @@ impl Slots {
             deserted: seat.let_take_over(self.cx.me()),
             resumable: false,
         };
-        match (seat.lead(), self.slots.get(&number), seat.kept()) {
+        match (seat.lead(), self.slots.get(number), seat.kept()) {
             (Some(lead), Some(Slot::Owner(book)), _) if !lead.recalls => {
                 let resumable = lead.merge.is_none() && lead.unasked.is_none();
                 Saved::new(Stopped { resumable, ..stopped }, book, lead.base, now_ms)
@@ -122,17 +123,6 @@ impl Slots {
             }
             _ => Saved::without_book(stopped),
         }
-    }
-
-    /// Whether no live node is known to own the slot or to be able to take it over.
-    pub(crate) fn is_ownerless(&self, number: u16) -> bool {
-        self.seats.get(&number).is_none_or(|seat| match seat.role {
-            Role::Watches(_) => {
-                let Triple { owner, replica, .. } = seat.term.triple;
-                self.cx.liveness.is_gone(owner) && replica.is_none_or(|replica| self.cx.liveness.is_gone(replica))
-            }
-            Role::Leads(_) | Role::Copies(_) => false,
-        })
     }
 
     /// This node enters a term, which outdates any saved state from before it.
@@ -175,7 +165,7 @@ impl Slots {
         self.dormant.tick();
         let peers = self.cx.current_peers();
         for number in self.dormant.slots().collect::<Vec<_>>() {
-            if !self.is_ownerless(number) {
+            if !self.terms.is_ownerless(number, &self.cx) {
                 self.dormant.remove(number);
                 continue;
             }
@@ -206,7 +196,7 @@ impl Slots {
 
     /// Whether the nodes of the last known owner and replica have sent their holdings; `None` if no term is known.
     fn holders_are_present(&self, number: u16) -> Option<bool> {
-        let terms = self.dormant.last_term(number).into_iter().chain(self.seats.get(&number).map(|seat| seat.term));
+        let terms = self.dormant.last_term(number).into_iter().chain(self.terms.term(number));
         let Triple { owner, replica, .. } = terms.max_by_key(|term| term.id.number)?.triple;
         let mut holders = std::iter::once(owner).chain(replica);
         Some(holders.all(|life| life.node == self.cx.config.node || self.cx.liveness.has_told(life.node)))
@@ -224,7 +214,7 @@ impl Slots {
         }
         // During a cold start even a slot that no node has advertised may have history on one that is still starting. Nodes with
         // empty disks start first, and know only from their seeds that others are missing.
-        let misses_peers = self.seats.is_empty() && self.cx.liveness.linked().len() < self.expected_peers;
+        let misses_peers = self.terms.is_empty() && self.cx.liveness.linked().len() < self.expected_peers;
         let is_cold = self.cx.liveness.is_starting() && (misses_peers || !self.dormant.is_empty());
         if !is_cold || (self.dormant.contains(number) && self.holders_are_present(number) == Some(true)) {
             self.begin_lineage(number, now, now_ms);
@@ -240,13 +230,13 @@ impl Slots {
 
     /// Continues a lineage in a new term.
     fn resume(&mut self, number: u16, proof: Proof, mut book: Book, now: Instant, now_ms: u64) {
-        let known = self.seats.get(&number).map_or(0, |seat| seat.term.id.number);
+        let known = self.terms.get(number).map_or(0, |seat| seat.term.id.number);
         let id = TermId { number: proof.highest.max(known) + 1, ..proof.term.id };
         let term = Term { id, parent: proof.term.id, triple: self.seats_for(number, now) };
         self.dormant.remove(number);
         self.offers.remove(&number);
         book.begin(id);
-        self.seats.insert(number, Seat::new(term, Role::Leads(Lead { base: book.n, ..Lead::default() })));
+        self.terms.assume(number, term, Role::Leads(Lead { base: book.n, ..Lead::default() }));
         self.take_over(number, book, None, now, now_ms);
         self.begin(number, now_ms);
     }

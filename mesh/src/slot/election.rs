@@ -3,20 +3,20 @@
 //! Invariants: nothing that waits is lost when a slot changes hands: publishes and joins are done again in their order
 //! under the new role; interest of a peer lives as long as its link.
 
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use super::{
-    Ask, Slot, Slots,
-    context::{Due, lane_of},
+    Ask, Slots,
+    context::{Context, Due, lane_of},
     log::{Book, Waiter},
-    pubsub::{Followed, Follower, Queue, Stream},
+    pubsub::{Followed, Follower, Queue, Slot, Stream},
 };
 use crate::{
     NodeId, View,
     room::RoomKey,
     wire::{
         message::{FLAG_AGAIN, Frame},
-        triple::{Say, TermId},
+        triple::{Life, Say, Term, TermId},
     },
 };
 
@@ -27,6 +27,8 @@ mod terms;
 
 pub(crate) use moves::Moves;
 pub(crate) use term_state::{Copy, Durability, Hole, Lead, Role, Seat, Source};
+pub(crate) use terms::Terms;
+use terms::{Previous, Transition};
 
 impl Slots {
     /// A new view: slots may change hands.
@@ -35,7 +37,7 @@ impl Slots {
         self.cx.timers.start_ticking(now);
         self.cx.liveness.note_view(view, now);
         self.note_members(now);
-        let numbers: Vec<u16> = self.slots.keys().copied().collect();
+        let numbers: Vec<u16> = self.slots.followers().map(|(number, _)| number).collect();
         for number in numbers {
             self.reassign(number, now);
         }
@@ -46,9 +48,13 @@ impl Slots {
     pub fn handle_link_up(&mut self, node: NodeId, generation: u64, now: Instant, now_ms: u64) {
         self.cx.liveness.link_up(node, generation, now);
         self.tell_terms(node);
-        self.go_on_with(node);
+        for number in self.slots.books().map(|(number, _)| number).collect::<Vec<_>>() {
+            if let Some(mut owner) = self.owner(number) {
+                owner.go_on_with(node);
+            }
+        }
         self.cx.pace.forget_overflows(node);
-        let numbers: Vec<u16> = self.slots.keys().copied().collect();
+        let numbers: Vec<u16> = self.slots.followers().map(|(number, _)| number).collect();
         for number in numbers {
             self.approach(number, node, now);
         }
@@ -61,7 +67,7 @@ impl Slots {
         self.cx.stores.forget_peer(node);
         self.dormant.forget_node(node);
         self.cx.pace.forget_overflows(node);
-        for (number, slot) in &mut self.slots {
+        for (number, slot) in self.slots.iter_mut() {
             match slot {
                 Slot::Owner(owner) => {
                     owner.drop_node(node);
@@ -101,7 +107,7 @@ impl Slots {
         for number in waiting {
             self.say_again(node, number, now);
         }
-        self.replicate_again(node, lane);
+        self.terms.replicate_again(node, lane);
         self.lose_presence_words(node, lane, now);
         self.cx.pace.note_overflow(node, lane);
         self.cx.timers.sweep_soon(now);
@@ -109,7 +115,7 @@ impl Slots {
 
     /// The slot's owner did not take, or not get, what it was sent: all of it goes out again, in order, with the next retry.
     pub(crate) fn say_again(&mut self, owner: NodeId, number: u16, now: Instant) {
-        if let Some(Slot::Follower(follower)) = self.slots.get_mut(&number)
+        if let Some(follower) = self.slots.follower_mut(number)
             && follower.owner == Some(owner)
         {
             follower.again = true;
@@ -121,7 +127,7 @@ impl Slots {
     pub(crate) fn handle_resync(&mut self, from: NodeId, (shard, of): (u8, u8), lane: u8, now: Instant, now_ms: u64) {
         let of = u16::from(of.max(1));
         let meant = |number: &u16| number % of == u16::from(shard) && lane_of(*number) == lane;
-        let numbers: Vec<u16> = self.slots.keys().copied().filter(meant).collect();
+        let numbers: Vec<u16> = self.slots.followers().map(|(number, _)| number).filter(meant).collect();
         for number in numbers {
             self.approach(number, from, now);
         }
@@ -130,7 +136,7 @@ impl Slots {
 
     /// Says again to `node` all that this slot wants of it, if it is the slot's owner.
     pub(crate) fn approach(&mut self, number: u16, node: NodeId, now: Instant) {
-        let Some(Slot::Follower(follower)) = self.slots.get_mut(&number) else { return };
+        let Some(follower) = self.slots.follower_mut(number) else { return };
         if follower.owner != Some(node) {
             return;
         }
@@ -153,13 +159,13 @@ impl Slots {
     /// A slot that is led elsewhere: follow who leads it now.
     pub(crate) fn reassign(&mut self, number: u16, now: Instant) {
         let owner = self.owner_of(number);
-        match self.slots.get_mut(&number) {
+        match self.slots.get_mut(number) {
             Some(Slot::Follower(follower)) if follower.owner != owner => follower.owner = owner,
             Some(Slot::Follower(_) | Slot::Owner(_)) | None => return,
         }
         let readings = self.take_readings(number);
         if let Some(owner) = owner {
-            self.seek(number, owner);
+            self.terms.seek(number, owner, &mut self.cx);
             self.approach(number, owner, now);
         }
         let now_ms = self.cx.timers.now_ms();
@@ -168,20 +174,10 @@ impl Slots {
         }
     }
 
-    /// Somebody is followed whom the term known here does not name: the one it names is gone. What he leads is another lineage
-    /// perhaps, and this node has to decide whether it goes over (`hear`) before members here are shown anything of it: he says
-    /// his term in answer to this, and that comes before whatever he says of a room.
-    fn seek(&mut self, number: u16, owner: NodeId) {
-        let known = self.seats.get(&number).map(|seat| seat.term);
-        if let Some(term) = known.filter(|term| term.triple.owner.node != owner) {
-            self.cx.say_to(number, owner, Say::Exists(term));
-        }
-    }
-
     /// The slot is another's now: follow it with the rooms that have members here, and publish to it what was not shown.
     /// Its seat is one that leads no more. What was held is given back.
     pub(crate) fn step_down(&mut self, number: u16, lead: Lead, now: Instant, now_ms: u64) -> Option<Book> {
-        let Some(Slot::Owner(mut book)) = self.slots.remove(&number) else { return None };
+        let Some(Slot::Owner(mut book)) = self.slots.remove(number) else { return None };
         let mut follower = Follower::new(None);
         for (key, room) in book.rooms.iter_mut().filter(|(_, room)| !room.shards.is_empty()) {
             let mut followed = Followed::new();
@@ -215,7 +211,7 @@ impl Slots {
     /// The slot is ours now, with all that the book holds. Members here get what they did not have yet, or are told. `begins`
     /// names the lineage that goes on from here, where it is another one.
     pub(crate) fn take_over(&mut self, number: u16, mut book: Book, begins: Option<TermId>, now: Instant, now_ms: u64) {
-        let follower = match self.slots.remove(&number) {
+        let follower = match self.slots.remove(number) {
             Some(Slot::Follower(follower)) => Some(follower),
             Some(Slot::Owner(_)) | None => None,
         };
@@ -273,6 +269,149 @@ impl Slots {
             self.read_again(&room, asker, now, now_ms);
         }
     }
+
+    /// What another node says about a slot.
+    pub(crate) fn handle_say(&mut self, from: NodeId, number: u16, say: Say, now: Instant, now_ms: u64) {
+        let Some(from) = self.cx.liveness.linked_life(from) else { return };
+        match say {
+            Say::Ask { term, next } => {
+                self.hear(number, from, term, now, now_ms);
+                self.handle_ask(number, from, next, now, now_ms);
+            }
+            Say::Exists(term) => self.hear(number, from, term, now, now_ms),
+            Say::Began { term, from: after, stamped, base } => {
+                self.hear(number, from, term, now, now_ms);
+                if self.meet(number, from, &term, (after, stamped), base) {
+                    self.terms.end_handover(number, now, &mut self.cx);
+                }
+                self.handle_shown(number, from, term.id, after, now, now_ms);
+            }
+            Say::Ack { term, n, whole } => self.handle_ack(number, from, term, (n, whole), now, now_ms),
+            Say::Shown { term, n } => self.handle_shown(number, from, term, n, now, now_ms),
+            Say::Yield { term } => {
+                let transition = self.terms.handle_yield(number, from, &term, &self.slots, now, &mut self.cx);
+                self.apply(number, transition, now, now_ms);
+            }
+            Say::Welcome { term, known } => {
+                if self.terms.handle_welcome(number, from, (term, known), &mut self.slots, now, &mut self.cx) {
+                    self.merge(number, now, now_ms);
+                }
+            }
+        }
+    }
+
+    /// A member of our term wants the next one: it gets our vote if nobody has it.
+    fn handle_ask(&mut self, number: u16, from: Life, next: Term, now: Instant, now_ms: u64) {
+        let me = self.cx.me();
+        if self.terms.vote(number, from, &next, &mut self.cx) {
+            // The second vote: the term exists.
+            self.enter(number, next, now, now_ms);
+            // The asker may be dead by now: who has a seat must hear of it all the same.
+            let seated = next.triple.members().filter(|life| *life != from && *life != me);
+            for life in std::iter::once(from).chain(seated) {
+                self.cx.say(number, life, Say::Exists(next));
+            }
+        }
+    }
+
+    /// Goes over to a term that exists.
+    pub(crate) fn enter(&mut self, number: u16, next: Term, now: Instant, now_ms: u64) {
+        let me = self.cx.me();
+        let Previous { role, follows, ended, keeps } = self.terms.leave(number, &next, me);
+        let missed = role.is_some() && !follows;
+        self.offers.remove(&number);
+        self.requests.cancel(number);
+        self.outdate_saved(number, next.id);
+
+        if next.triple.replica != Some(me) {
+            // Whoever leads now has what waited to be written here.
+            self.pasts.remove(&number);
+        }
+        let (book, whole, missing) = match role {
+            Some(Role::Leads(lead)) if next.triple.owner == me => {
+                self.terms.assume(number, next, Role::Leads(lead.renewed()));
+                self.begin(number, now_ms);
+                return self.publish_held(number, now, now_ms);
+            }
+            Some(Role::Leads(lead)) => {
+                self.terms.assume(number, next, Role::Watches(None));
+                let brought = lead.merge.is_some();
+                let book = self.step_down(number, lead, now, now_ms);
+                self.cx.disk.note_head(number, book.as_ref().map_or(0, |book| book.n));
+                // What it stamped and nobody acked may be stamped otherwise by now.
+                // And the disk has forgotten what was brought to another lineage.
+                let book = book.filter(|book| !brought && book.tail.is_empty());
+                let whole = book.is_some() && follows;
+                (book, whole, NOTHING)
+            }
+            Some(Role::Copies(copy)) => (copy.book, copy.whole && follows, (copy.hole, copy.fence)),
+            // The replica let it take over: nothing was shown since it was the replica itself.
+            Some(Role::Watches(kept)) => (kept, follows && next.triple.owner == me, NOTHING),
+            None => (None, false, NOTHING),
+        };
+        if let Some(book) = &book {
+            self.cx.disk.note_head(number, book.n);
+        }
+        if let Some(ended) = ended {
+            say_left(number, &ended, next, &mut self.cx);
+        }
+        if next.triple.owner == me {
+            return match book {
+                Some(mut book) if whole => {
+                    // What is published while it takes over is stamped in this term.
+                    book.begin(next.id);
+                    let lead = Lead { base: book.n, stays_until: Some(now + STAY), ..Lead::default() };
+                    self.terms.assume(number, next, Role::Leads(lead));
+                    self.take_over(number, book, None, now, now_ms);
+                    self.begin(number, now_ms);
+                }
+                book => {
+                    // Nobody asks this of a node that is not whole; if it happens all the same, nothing is proved.
+                    self.terms.assume(number, next, Role::Copies(Copy::new(book, whole, missing)));
+                    self.begin_lineage(number, now, now_ms);
+                }
+            };
+        }
+        let role = if next.triple.replica == Some(me) {
+            Role::Copies(Copy::new(book, whole, missing))
+        } else {
+            Role::Watches(book.filter(|_| whole && keeps))
+        };
+        self.terms.assume(number, next, role);
+        if (ended.is_some() || missed)
+            && let Some(follower) = self.slots.follower_mut(number)
+        {
+            // The owner may be the same node, and may have been another meanwhile: it is asked anew all the same.
+            follower.owner = None;
+        }
+        self.reassign(number, now);
+        self.terms.note_owner_changed();
+    }
+
+    /// The owner begins or goes on in a new term: everybody hears of it, and the replica gets the tail.
+    pub(crate) fn begin(&mut self, number: u16, now_ms: u64) {
+        let Some(mut owner) = self.owner(number) else { return };
+        owner.announce();
+        self.release_tail(number, now_ms);
+        self.terms.note_owner_changed();
+    }
+
+    /// Acts on a term that a peer reports.
+    pub(crate) fn hear(&mut self, number: u16, from: Life, term: Term, now: Instant, now_ms: u64) {
+        let transition = self.terms.hear(number, from, term, &mut self.slots, now, &mut self.cx);
+        self.apply(number, transition, now, now_ms);
+    }
+
+    /// Carries out the result of a decision.
+    pub(crate) fn apply(&mut self, number: u16, transition: Transition, now: Instant, now_ms: u64) {
+        match transition {
+            Transition::Stay => {}
+            Transition::Enter(term) => self.enter(number, term, now, now_ms),
+            Transition::NewLineage => self.begin_lineage(number, now, now_ms),
+            Transition::Reconfigure => self.change_seats(number, now, now_ms),
+            Transition::AbortMerge => self.stop_merging(number, now, now_ms),
+        }
+    }
 }
 
 /// A publish as it was before somebody stamped it.
@@ -284,5 +423,22 @@ fn is_waiting(slot: &Slot) -> bool {
     match slot {
         Slot::Owner(_) => false,
         Slot::Follower(follower) => follower.is_waiting(),
+    }
+}
+
+/// A copy lacks nothing before its end.
+const NOTHING: (Hole, u64) = (Hole::Closed, u64::MAX);
+/// How long a new owner keeps a slot that the ring assigns to another node.
+const STAY: Duration = Duration::from_millis(500);
+
+/// This node went over from a lineage to that term of another.
+pub(crate) fn say_left(number: u16, ended: &Term, next: Term, cx: &mut Context) {
+    if ended.triple.owner != cx.me() {
+        // If it still leads, it has to know that members here were shown what it had, and follow it no more.
+        return cx.say(number, ended.triple.owner, Say::Exists(next));
+    }
+    tracing::info!(slot = number, lineage = next.id.lineage, "a lineage ended; its members go over to another");
+    for node in cx.liveness.linked().collect::<Vec<_>>() {
+        cx.say_to(number, node, Say::Exists(next));
     }
 }

@@ -11,15 +11,13 @@
 use std::{sync::Arc, time::Instant};
 
 use super::{
-    Scanned, Slot, Slots,
+    Scanned, Slots,
     context::{Due, Scanner},
-    election::{Copy, Hole, Lead, Role, Seat},
+    election::{Copy, Hole, Lead, Role},
     log::{Book, MERGED, Rules, Verdict, Waiter, brought},
+    pubsub::Slot,
 };
-use crate::wire::{
-    message::Frame,
-    triple::{Term, TermId, Triple},
-};
+use crate::wire::message::Frame;
 
 mod merge;
 
@@ -29,23 +27,11 @@ impl Slots {
     /// Goes on without two votes.
     pub(crate) fn begin_lineage(&mut self, number: u16, now: Instant, now_ms: u64) {
         self.offers.remove(&number);
-        let before = self.seats.remove(&number);
-        if let Some(seat) = &before {
-            self.note_left(number, seat.term.id);
-        }
-        let foreign = self.foreign.get(&number).map(|term| term.id.number);
         let saved = self.dormant.last_term(number).map(|term| term.id.number);
-        let above = before.as_ref().map(|seat| seat.term.id.number).max(foreign).max(saved).unwrap_or(0);
-        let id = TermId { number: above + 1, lineage: self.mint_lineage() };
-        // Where others are in another lineage, this one has to give way or be joined, and asks nobody for copies meanwhile.
-        let alone = Triple { owner: self.cx.me(), replica: None, witness: None };
-        let apart = before.as_ref().and_then(|seat| seat.lead()?.apart);
-        let is_one_of_two = foreign.is_some() || apart.is_some();
-        let term = Term::first(id, if is_one_of_two { alone } else { self.seats_for(number, now) });
-        let still = before.as_ref().and_then(|seat| seat.lead()?.unasked);
-        let unasked = still.unwrap_or_else(|| before.as_ref().map_or(term.triple, |seat| seat.term.triple));
-        let unasked = Some(unasked).filter(|_| self.cx.config.limits.needs_quorum);
-        let (lead, book) = match before.map(|seat| seat.role) {
+        let wanted = self.seats_for(number, now);
+        let (term, unasked, role) = self.terms.fork(number, saved, wanted, &self.cx);
+        let id = term.id;
+        let (lead, book) = match role {
             Some(Role::Leads(Lead { held, early, finds, recalls, apart, .. })) => {
                 (Lead { held, early, finds, recalls, apart, ..Lead::default() }, None)
             }
@@ -60,9 +46,9 @@ impl Slots {
         self.dormant.remove(number);
         self.requests.cancel(number);
         let mut reads = lead.recalls;
-        self.seats.insert(number, Seat::new(term, Role::Leads(Lead { recalls: true, unasked, ..lead })));
+        self.terms.assume(number, term, Role::Leads(Lead { recalls: true, unasked, ..lead }));
 
-        match self.slots.get_mut(&number) {
+        match self.slots.get_mut(number) {
             Some(Slot::Owner(owned)) => {
                 // Who is cut off is shown nothing of this lineage, though its link may not have ended yet: what begins here is
                 // news to it. If it is not cut off after all, it asks again.
@@ -108,11 +94,11 @@ impl Slots {
 
     /// What members here were shown by an owner that is gone.
     fn find_shown(&mut self, number: u16) {
-        let Some(Slot::Follower(follower)) = self.slots.get(&number) else { return };
+        let Some(follower) = self.slots.follower(number) else { return };
         let rooms = follower.rooms.values();
         let mut shown: Vec<Arc<Frame>> = rooms.flat_map(|room| room.log.range(0, u64::MAX).cloned()).collect();
         shown.sort_unstable_by_key(|frame| frame.n);
-        if let Some(lead) = self.seats.get_mut(&number).and_then(Seat::lead_mut)
+        if let Some(lead) = self.terms.lead_mut(number)
             && lead.finds.is_empty()
         {
             lead.finds = shown;
@@ -121,10 +107,10 @@ impl Slots {
 
     /// A part of what the disk has.
     pub(crate) fn handle_recalled(&mut self, number: u16, scanned: Option<Scanned>, now: Instant, now_ms: u64) {
-        if self.seats.get(&number).is_none_or(|seat| seat.lead().is_none()) {
+        if self.terms.get(number).is_none_or(|seat| seat.lead().is_none()) {
             return;
         }
-        let Some(Slot::Owner(book)) = self.slots.get_mut(&number) else { return };
+        let Some(book) = self.slots.book_mut(number) else { return };
         let Scanned { frames, next } = scanned.unwrap_or_default();
         for frame in frames {
             book.recall(&frame, now, now_ms);
@@ -139,13 +125,13 @@ impl Slots {
     /// It is known what is on disk: what memory has beyond that is brought, and then the slot is open.
     fn end_recall(&mut self, number: u16, now: Instant, now_ms: u64) {
         let (me, base) = (self.cx.me(), self.cx.scans.merge_base(number));
-        let Some(lead) = self.seats.get_mut(&number).and_then(Seat::lead_mut) else { return };
+        let Some(lead) = self.terms.lead_mut(number) else { return };
         lead.recalls = false;
         let finds = std::mem::take(&mut lead.finds);
-        let (limits, alone) = (self.cx.config.limits.clone(), self.is_alone(number));
+        let (limits, alone) = (self.cx.config.limits.clone(), self.terms.is_alone(number));
         let rules = Rules { limits: &limits, storage: Ok(()), alone, remember: true, now, now_ms };
         for (oseq, frame) in (base + 1..).zip(finds) {
-            let Some(Slot::Owner(book)) = self.slots.get_mut(&number) else { return };
+            let Some(book) = self.slots.book_mut(number) else { return };
             let verdict = book.publish(brought(&frame, me, oseq, true), false, &rules);
             if let Verdict::Refuse(why) = verdict {
                 tracing::warn!(slot = number, ?why, "history that only memory had is lost");

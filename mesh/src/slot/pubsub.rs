@@ -3,6 +3,7 @@
 mod digest;
 mod gaps;
 mod occupancy;
+mod open_slots;
 mod publish;
 mod subscriber;
 mod subscription;
@@ -11,6 +12,7 @@ mod volatile;
 
 pub(crate) use occupancy::Desk;
 pub use occupancy::News;
+pub(crate) use open_slots::{OpenSlots, Slot};
 pub(crate) use publish::count_from;
 pub(crate) use subscriber::{Followed, Follower, Stream};
 pub(crate) use unacked::Queue;

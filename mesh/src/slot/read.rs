@@ -9,10 +9,10 @@ use std::{sync::Arc, time::Instant};
 use bytes::Bytes;
 
 use super::{
-    Answer, Ask, Found, Output, Slot, Slots, Want,
-    context::Due,
-    log::{Book, Range, Reply, RoomFacts, RoomLog, Shards, assemble, from_memory},
-    pubsub::Followed,
+    Answer, Ask, Found, Output, Slots, Want,
+    context::{Due, Outputs},
+    log::{Book, Range, Reply, RoomFacts, RoomLog, Shards, UNREACHABLE, assemble, from_memory},
+    pubsub::{Followed, Slot},
 };
 use crate::{
     room::RoomKey,
@@ -90,6 +90,16 @@ impl Asker {
             Asker::Peer(_) | Asker::Stream => None,
         }
     }
+
+    /// Tells whoever waits that there is no answer.
+    pub(crate) fn refuse(self, outputs: &mut Outputs) {
+        match self {
+            Asker::Join(join) => outputs.answer(join.ask, Answer::Joined(Err(UNREACHABLE))),
+            Asker::Page(page) => outputs.answer(page.ask, Answer::History(Err(UNREACHABLE))),
+            Asker::Peer(request) => outputs.respond(request, Reply::Unavailable.encode()),
+            Asker::Stream => {}
+        }
+    }
 }
 
 /// A question to the store or to the owner that has no answer yet.
@@ -129,7 +139,7 @@ impl Slots {
                 return self.wait_for_owner(room, join, now);
             }
         }
-        if !self.defers(number, || Early::Asked(room.clone(), Asker::Join(join))) {
+        if !self.owner(number).is_some_and(|mut owner| owner.defer(|| Early::Asked(room.clone(), Asker::Join(join)))) {
             self.ask_room(room, Asker::Join(join), join.want, now_ms);
         }
     }
@@ -138,7 +148,7 @@ impl Slots {
     pub fn handle_leave(&mut self, room: &RoomKey, shard: u8, now: Instant) {
         let linger_until = now + self.cx.config.limits.linger;
         let number = room.slot();
-        match self.slots.get_mut(&number) {
+        match self.slots.get_mut(number) {
             Some(Slot::Owner(owner)) => {
                 if let Some(room) = owner.rooms.get_mut(room) {
                     room.shards.remove(shard);
@@ -166,7 +176,10 @@ impl Slots {
 
     pub(crate) fn read_page(&mut self, room: &RoomKey, page: PendingPage, now_ms: u64) {
         self.slot(room.slot());
-        if !self.defers(room.slot(), || Early::Asked(room.clone(), Asker::Page(page))) {
+        if !self
+            .owner(room.slot())
+            .is_some_and(|mut owner| owner.defer(|| Early::Asked(room.clone(), Asker::Page(page))))
+        {
             self.ask_room(room, Asker::Page(page), page.want, now_ms);
         }
     }
@@ -190,7 +203,7 @@ impl Slots {
             Ok(Request::Facts { .. }) | Err(_) => None,
         };
         let Some((room, range)) = parsed else { return self.cx.outputs.respond(request, Reply::Unavailable.encode()) };
-        if !self.defers(room.slot(), || Early::Read(request, room.clone(), range)) {
+        if !self.owner(room.slot()).is_some_and(|mut owner| owner.defer(|| Early::Read(request, room.clone(), range))) {
             self.read_for(request, room, range);
         }
     }
@@ -202,20 +215,17 @@ impl Slots {
                 let facts = owner.facts(&room);
                 self.dispatch(Reading::new(room, Asker::Peer(request), range, Some(facts)));
             }
-            Slot::Follower(_) => self.cannot_read(request),
+            Slot::Follower(_) => Asker::Peer(request).refuse(&mut self.cx.outputs),
         }
-    }
-
-    /// Another node is told that this one cannot say.
-    pub(crate) fn cannot_read(&mut self, request: u64) {
-        self.cx.outputs.respond(request, Reply::Unavailable.encode());
     }
 
     /// The store's answer; `None` = it could not read.
     pub fn handle_read(&mut self, read: u64, found: Option<Found>, now_ms: u64) {
         let Some(mut reading) = self.readings.remove(&read) else { return };
         let (Some(mut found), Some(facts)) = (found, reading.facts) else { return self.fail(&reading) };
-        if !self.cx.disk.is_complete(reading.room.slot()) && self.has_replica_in_sync(reading.room.slot()) {
+        if !self.cx.disk.is_complete(reading.room.slot())
+            && self.terms.has_replica_in_sync(reading.room.slot(), &self.cx)
+        {
             // The store lost data and the slot is about to move to its replica, where a retry gets the whole answer.
             return self.fail(&reading);
         }
@@ -258,7 +268,7 @@ impl Slots {
             }
             facts = Some(known);
         }
-        if matches!((self.slots.get(&room.slot()), asker), (Some(Slot::Follower(_)), Asker::Page(..))) {
+        if matches!((self.slots.get(room.slot()), asker), (Some(Slot::Follower(_)), Asker::Page(..))) {
             // The owner may be ahead of us, and its answer says where it ends.
             facts = None;
         }
@@ -274,7 +284,7 @@ impl Slots {
     fn dispatch_as(&mut self, read: u64, reading: Reading) {
         let room = reading.room.clone();
         let Range { after, upto, of, count, newest, size, oldest_ms } = reading.range;
-        let output = match self.slots.get(&room.slot()) {
+        let output = match self.slots.get(room.slot()) {
             Some(Slot::Owner(owner)) => {
                 let after = after.max(floor(owner, &room, size));
                 Output::Read { read, room, after, upto, count, newest, size }
@@ -317,7 +327,7 @@ impl Slots {
         };
         reading.found.more |= found.more;
         reading.found.frames.extend(found.frames);
-        if let Some(followed) = self.followed(&reading.room).filter(|followed| !followed.is_whole()) {
+        if let Some(followed) = self.slots.followed(&reading.room).filter(|followed| !followed.is_whole()) {
             // The stream broke meanwhile: the join starts again when the owner has answered.
             return followed.joins.push(join);
         }
@@ -372,7 +382,7 @@ impl Slots {
     /// Facts and memory of a room that is owned, or followed without a gap right now.
     fn known(&self, room: &RoomKey) -> Option<(RoomFacts, &RoomLog)> {
         static EMPTY: RoomLog = RoomLog::new();
-        match self.slots.get(&room.slot())? {
+        match self.slots.get(room.slot())? {
             Slot::Owner(owner) => Some((owner.facts(room), owner.rooms.get(room).map_or(&EMPTY, |room| &room.log))),
             Slot::Follower(follower) => {
                 let room = follower.rooms.get(room).filter(|room| room.is_whole())?;
@@ -382,7 +392,7 @@ impl Slots {
     }
 
     fn add_member_shard(&mut self, room: &RoomKey, shard: u8) {
-        let shards: Option<&mut Shards> = match self.slots.get_mut(&room.slot()) {
+        let shards: Option<&mut Shards> = match self.slots.get_mut(room.slot()) {
             Some(Slot::Owner(owner)) => {
                 self.cx.outputs.schedule(Due::Leases, room.slot());
                 Some(&mut owner.room(room).shards)

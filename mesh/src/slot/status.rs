@@ -3,8 +3,9 @@
 //! Invariant: every slot that is open or has frames on this node's disk is counted; any other slot has nothing to lose.
 
 use super::{
-    Slot, Slots,
+    Slots,
     election::{Role, Seat},
+    log::Book,
 };
 use crate::wire::triple::{Life, Triple};
 
@@ -57,13 +58,11 @@ impl Slots {
     /// Counts the slots of this shard. It visits each, so it is too slow for every turn.
     pub fn census(&self) -> Census {
         let mut census = Census { single_copy: self.count_unreplicated(), ..Census::default() };
-        for (number, slot) in &self.slots {
-            if matches!(slot, Slot::Owner(_)) {
-                census.owned += 1;
-                census.single_copy += u32::from(!self.has_two_copies(*number));
-            }
+        for (number, _) in self.slots.books() {
+            census.owned += 1;
+            census.single_copy += u32::from(!self.terms.has_two_copies(number, &self.cx));
         }
-        for seat in self.seats.values() {
+        for (_, seat) in self.terms.iter() {
             match &seat.role {
                 Role::Copies(copy) => {
                     census.replica_in_sync += u32::from(copy.is_in_sync());
@@ -82,12 +81,12 @@ impl Slots {
         let unreplicated = self.count_unreplicated();
         let mut handover =
             Handover { held: unreplicated, at_risk: unreplicated, progress: self.cx.stats.progress.steps() };
-        for (number, seat) in &self.seats {
+        for (number, seat) in self.terms.iter() {
             let Triple { owner, replica, .. } = seat.term.triple;
             // A copy on another draining node may disappear together with this one.
             let is_leaving = |life: Life| self.cx.liveness.leaving(life.node).is_some();
             let is_only_copy = match seat.role {
-                Role::Leads(_) => !self.has_replica_in_sync(*number) || replica.is_some_and(is_leaving),
+                Role::Leads(_) => !self.terms.has_replica_in_sync(*number, &self.cx) || replica.is_some_and(is_leaving),
                 // A former replica keeps its copy until the new one is in sync.
                 Role::Copies(_) | Role::Watches(Some(_)) => {
                     self.cx.liveness.is_gone(owner) || is_leaving(owner) || self.pasts.contains_key(number)
@@ -100,54 +99,34 @@ impl Slots {
         handover
     }
 
-    /// Whether this node owns the slot, and a live replica with a working store has all of it.
-    pub(crate) fn has_replica_in_sync(&self, number: u16) -> bool {
-        let Some(seat) = self.seats.get(&number).filter(|seat| seat.lead().is_some_and(|lead| lead.copied)) else {
-            return false;
-        };
-        seat.term
-            .triple
-            .replica
-            .is_some_and(|replica| !self.cx.liveness.is_gone(replica) && !self.cx.stores.peer_has_failed(replica.node))
-    }
-
-    /// Whether this node owns the slot, and both its own store and its replica have all of it.
-    pub(crate) fn has_two_copies(&self, number: u16) -> bool {
-        self.has_replica_in_sync(number) && self.cx.disk.is_complete(number) && !self.cx.stores.has_failed()
-    }
-
     /// Counts the slots in which this node has no role, and whose frames on its disk are not known to be in an owner's log.
     fn count_unreplicated(&self) -> u32 {
         let is_unreplicated = |(number, seat): &(&u16, &Seat)| {
-            let in_log =
-                || self.cx.disk.prefix(**number, seat.term.id.lineage).is_some() && !self.is_ownerless(**number);
+            let in_log = || {
+                self.cx.disk.prefix(**number, seat.term.id.lineage).is_some()
+                    && !self.terms.is_ownerless(**number, &self.cx)
+            };
             matches!(seat.role, Role::Watches(None)) && self.cx.disk.holds(**number) && !in_log()
         };
-        let is_unopened =
-            |number: &u16| !self.seats.contains_key(number) && !matches!(self.slots.get(number), Some(Slot::Owner(_)));
+        let is_unopened = |number: &u16| !self.terms.contains(*number) && !self.slots.is_owned(*number);
         let dormant = self.dormant.slots().filter(|number| self.cx.disk.lists(*number) && is_unopened(number));
-        u32::try_from(self.seats.iter().filter(is_unreplicated).count() + dormant.count()).unwrap_or(u32::MAX)
+        u32::try_from(self.terms.iter().filter(is_unreplicated).count() + dormant.count()).unwrap_or(u32::MAX)
     }
 
     /// Namespaces that somebody is in, on any node, and whose slot this node orders; a change shows within sixteen seconds.
     pub fn namespaces(&self) -> usize {
-        let count = |slot: &Slot| match slot {
-            Slot::Owner(book) => book.namespaces,
-            Slot::Follower(_) => 0,
-        };
-        self.slots.values().map(count).sum()
+        self.slots.books().map(|(_, book)| book.namespaces).sum()
     }
 
     /// When the oldest message was published that waits here for its second copy, Unix milliseconds. Costs as much as a
     /// census.
     pub fn waits_since(&self) -> Option<u64> {
-        let oldest = |(number, slot): (&u16, &Slot)| {
-            let Slot::Owner(book) = slot else { return None };
-            let acked = self.seats.get(number).and_then(|seat| seat.lead()?.acked).unwrap_or(0);
+        let oldest = |(number, book): (u16, &Book)| {
+            let acked = self.terms.lead(number).and_then(|lead| lead.acked).unwrap_or(0);
             // What is published again, or comes from another lineage, has the time that it had there.
             let mut frames = book.tail.iter().map(|tailed| &tailed.frame);
             frames.find(|frame| frame.n > acked && !frame.is_again()).map(|frame| frame.time_ms)
         };
-        self.slots.iter().filter_map(oldest).min()
+        self.slots.books().filter_map(oldest).min()
     }
 }

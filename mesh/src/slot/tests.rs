@@ -5,7 +5,7 @@
 //! nothing missing that it was not told of.
 
 use std::{
-    collections::{BTreeMap, BTreeSet},
+    collections::{BTreeMap, BTreeSet, VecDeque},
     sync::Arc,
     time::{Duration, Instant},
 };
@@ -335,7 +335,7 @@ impl World {
 
     /// The node that leads the room's slot.
     fn owner(&self, room: &RoomKey) -> usize {
-        let leads = |node: &Node| matches!(node.slots.slots.get(&room.slot()), Some(Slot::Owner(_)));
+        let leads = |node: &Node| matches!(node.slots.slots.get(room.slot()), Some(Slot::Owner(_)));
         let owners: Vec<usize> = (0..self.nodes.len()).filter(|node| leads(&self.nodes[*node])).collect();
         assert!(owners.len() <= 1, "{owners:?} lead the slot of {room:?}");
         owners.first().copied().unwrap_or_default()

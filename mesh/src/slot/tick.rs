@@ -6,10 +6,10 @@
 use std::time::Instant;
 
 use super::{
-    Answer, Ask, Slot, Slots,
+    Answer, Ask, Slots,
     context::{RETRY, Sweep, lane_of},
     log::UNREACHABLE,
-    pubsub::{Follower, expire_leases},
+    pubsub::{Follower, Slot, expire_leases},
     read::PendingJoin,
 };
 use crate::{room::RoomKey, wire::message::Control};
@@ -17,7 +17,7 @@ use crate::{room::RoomKey, wire::message::Control};
 impl Slots {
     /// When `handle_timeout` wants to be called.
     pub fn poll_timeout(&self) -> Option<Instant> {
-        let retries = self.cx.timers.retries().filter_map(|number| match self.slots.get(&number) {
+        let retries = self.cx.timers.retries().filter_map(|number| match self.slots.get(number) {
             Some(Slot::Follower(follower)) => follower.retry_at,
             Some(Slot::Owner(_)) | None => None,
         });
@@ -41,14 +41,14 @@ impl Slots {
 
     /// Something waits in this slot from now on.
     pub(crate) fn attend(&mut self, number: u16, now: Instant) {
-        if let Some(Slot::Follower(follower)) = self.slots.get_mut(&number) {
+        if let Some(follower) = self.slots.follower_mut(number) {
             follower.retry_at.get_or_insert(now + RETRY);
             self.cx.timers.add_retry(number);
         }
     }
 
     fn retry(&mut self, number: u16, now: Instant, now_ms: u64) {
-        let Some(Slot::Follower(follower)) = self.slots.get_mut(&number) else {
+        let Some(follower) = self.slots.follower_mut(number) else {
             self.cx.timers.remove_retry(number);
             return;
         };
@@ -82,7 +82,7 @@ impl Slots {
 
     /// Keeps the slot under attention as long as something waits in it.
     fn settle(&mut self, number: u16, now: Instant) {
-        let waiting = match self.slots.get(&number) {
+        let waiting = match self.slots.get(number) {
             Some(Slot::Follower(follower)) => {
                 follower.is_waiting() || follower.rooms.values().any(|room| room.linger_until.is_some())
             }
@@ -95,7 +95,7 @@ impl Slots {
     }
 
     fn sweep(&mut self, sweep: Sweep, now: Instant, now_ms: u64) {
-        for (number, slot) in &mut self.slots {
+        for (number, slot) in self.slots.iter_mut() {
             match slot {
                 _ if !sweep.includes(*number) => {}
                 Slot::Owner(owner) => owner.sweep(&self.cx.config.limits, now, now_ms),
@@ -112,7 +112,8 @@ impl Slots {
             self.cx.send(node, u16::from(lane), Control::Resync { shard, of, lane }.encode());
             self.cx.send_store_state(node, u16::from(lane));
             // A new term may have been among what was lost, and then it follows somebody who leads no more.
-            self.say_terms(node, |number| lane_of(number) == lane);
+            self.terms.say_terms(node, |number| lane_of(number) == lane, &mut self.cx);
+            self.advertise(node, |number| lane_of(number) == lane);
         }
     }
 }

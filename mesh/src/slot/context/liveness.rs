@@ -15,7 +15,7 @@ use crate::{
     slot::Slots,
     wire::{
         message::Control,
-        triple::{Life, Say, Triple},
+        triple::{Life, Triple},
     },
 };
 
@@ -41,32 +41,13 @@ impl Slots {
         self.cx.liveness.note_traffic(received, now);
     }
 
-    /// A peer hears which terms of those slots we have a part in.
-    pub(crate) fn say_terms(&mut self, node: NodeId, meant: impl Fn(u16) -> bool) {
-        let me = self.cx.me();
-        let mine: Vec<(u16, Say)> = self
-            .seats
-            .iter()
-            .filter(|(number, seat)| meant(**number) && seat.term.triple.has(me))
-            .map(|(number, seat)| (*number, Say::Exists(seat.term)))
-            .collect();
-        for (number, say) in mine {
-            self.cx.say_to(number, node, say);
-        }
-        // The witness may have missed that it can drop its copy.
-        let witnessed = self.seats.iter_mut().filter(|(number, seat)| {
-            meant(**number) && seat.term.triple.witness.is_some_and(|witness| witness.node == node)
-        });
-        witnessed.filter_map(|(_, seat)| seat.copy_mut()).for_each(|copy| copy.told = false);
-        self.advertise(node, meant);
-    }
-
     /// A peer that is linked anew hears of all, and when that is all.
     pub(crate) fn tell_terms(&mut self, node: NodeId) {
         for lane in 0..LANES {
             self.cx.send_store_state(node, u16::from(lane));
         }
-        self.say_terms(node, |_| true);
+        self.terms.say_terms(node, |_| true, &mut self.cx);
+        self.advertise(node, |_| true);
         let (shard, of) = (self.cx.config.shard, self.cx.config.shards);
         for lane in 0..LANES {
             self.cx.send(node, u16::from(lane), Control::Told { shard, of, lane }.encode());

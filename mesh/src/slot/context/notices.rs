@@ -9,7 +9,7 @@ impl Slots {
             Notice::Progress => self.cx.stats.progress.note_peer(),
             Notice::Holding { slot, holding } => {
                 // A peer repeats its holding for as long as it sees no owner.
-                if self.cx.liveness.is_linked(from) && self.is_ownerless(slot) {
+                if self.cx.liveness.is_linked(from) && self.terms.is_ownerless(slot, &self.cx) {
                     self.dormant.note(slot, from, holding);
                 }
             }

@@ -14,7 +14,7 @@ use std::{
 
 use crate::{
     LANE_SOFT_BYTES, LANE_SPARE_BYTES, LANES, NodeId,
-    slot::{Slot, Slots, log::Book},
+    slot::{Slots, log::Book, pubsub::Slot},
 };
 
 /// A slot is hot while more than this of it waits.
@@ -145,11 +145,8 @@ impl Slots {
     pub fn look_at_lanes(&mut self, queued: impl Fn(NodeId, u8) -> usize, now: Instant, now_ms: u64) {
         for (number, served) in self.cx.pace.begin_round(queued, now) {
             let outputs = self.cx.outputs.len();
-            match self.slots.get(&number) {
-                Some(Slot::Owner(_)) => {
-                    self.release_tail(number, now_ms);
-                    self.send_kept(number);
-                }
+            match self.slots.get(number) {
+                Some(Slot::Owner(_)) => self.flush(number, now_ms),
                 Some(Slot::Follower(follower)) if !follower.again => self.resend(number, false, now),
                 Some(Slot::Follower(_)) | None => {}
             }

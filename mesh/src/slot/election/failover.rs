@@ -9,7 +9,7 @@ use super::{
     term_state::{Hole, Role, Source},
 };
 use crate::{
-    slot::{Slot, Slots, context::Due},
+    slot::{Slots, context::Due},
     wire::triple::{Life, Triple},
 };
 
@@ -32,14 +32,13 @@ impl Slots {
         if !self.cx.begin_tick(now) {
             return;
         }
-        self.moves.recount(&self.seats);
-        let numbers: Vec<u16> = self.seats.keys().copied().collect();
+        self.moves.recount(&self.terms);
+        let numbers: Vec<u16> = self.terms.iter().map(|(number, _)| *number).collect();
         for number in numbers {
             self.tend(number, now, now_ms);
         }
         self.tend_dormant(now, now_ms);
-        let unled: Vec<u16> =
-            self.slots.iter().filter(|(_, slot)| matches!(slot, Slot::Follower(_))).map(|(n, _)| *n).collect();
+        let unled: Vec<u16> = self.slots.followers().map(|(number, _)| number).collect();
         for number in unled {
             self.open_or_follow(number);
         }
@@ -47,14 +46,14 @@ impl Slots {
         self.give_up_askers(now);
         self.ask_unheard(now, now_ms);
         self.cx.timers.end_tick();
-        let look = std::mem::take(&mut self.owners_changed) || self.cx.timers.every(PRESENCE_TICKS, 0);
+        let look = self.terms.take_owners_changed() || self.cx.timers.every(PRESENCE_TICKS, 0);
         if look && self.presence_is_misled() {
             self.reassign_presence(now, now_ms);
         }
     }
 
     fn tend(&mut self, number: u16, now: Instant, now_ms: u64) {
-        let Some(seat) = self.seats.get(&number) else { return };
+        let Some(seat) = self.terms.get(number) else { return };
         match &seat.role {
             _ if self.cx.liveness.is_stopping(now) => self.give_up_publishes(number, now),
             Role::Leads(_) => {
@@ -63,7 +62,7 @@ impl Slots {
             }
             Role::Copies(_) => self.tend_copied(number, now, now_ms),
             Role::Watches(Some(_)) => {
-                if self.is_ownerless(number) {
+                if self.terms.is_ownerless(number, &self.cx) {
                     // Nobody else has these frames.
                     self.begin_lineage(number, now, now_ms);
                 }
@@ -71,11 +70,11 @@ impl Slots {
             Role::Watches(None) => {
                 let owner = seat.term.triple.owner;
                 let gone = self.cx.liveness.is_gone(owner);
-                if let Some(other) = self.foreign.get(&number).copied().filter(|_| gone) {
+                if let Some(other) = self.terms.rival(number).filter(|_| gone) {
                     // Whoever was to bring its frames there will not.
                     return self.hear(number, other.triple.owner, other, now, now_ms);
                 }
-                if gone && self.is_ownerless(number) && self.note_own_holding(number) {
+                if gone && self.terms.is_ownerless(number, &self.cx) && self.note_own_holding(number) {
                     self.send_holding(&self.cx.current_peers(), number);
                 }
                 self.tend_offer(number, owner, now, now_ms);
@@ -84,7 +83,8 @@ impl Slots {
     }
 
     fn tend_led(&mut self, number: u16, now: Instant, now_ms: u64) {
-        let Some(seat) = self.seats.get_mut(&number) else { return };
+        let other = self.terms.rival(number).map(|foreign| foreign.triple.owner);
+        let Some(seat) = self.terms.get_mut(number) else { return };
         let (term, voted) = (seat.term, seat.voted);
         if seat.lead().is_some_and(|lead| lead.merge.is_some()) {
             return self.merge_again(number, now, now_ms);
@@ -98,7 +98,7 @@ impl Slots {
         let nobody_keeps = term.triple.replica.is_some() && lead.acked.is_none();
         lead.unmet_since = nobody_keeps.then(|| lead.unmet_since.unwrap_or(now));
         let unmet_since = lead.unmet_since;
-        let other = self.foreign.get(&number).map(|foreign| foreign.triple.owner);
+
         // Two that began the slot at once, each with the other as its replica, know it sooner.
         let is_apart = term.triple.replica.is_some_and(|replica| lead.is_apart(replica, now));
         let patience = if other == term.triple.replica || is_apart { REPLICA_SILENT } else { VOTE_PATIENCE };
@@ -107,10 +107,10 @@ impl Slots {
             return self.begin_lineage(number, now, now_ms);
         }
         if unmet {
-            self.say_began(number);
+            self.owner(number).into_iter().for_each(|mut owner| owner.say_began());
         }
         if resends {
-            self.send_tail(number);
+            self.owner(number).into_iter().for_each(|mut owner| owner.send_tail());
         }
         if term.triple.replica.is_none() {
             self.accept_store_loss(number);
@@ -120,9 +120,9 @@ impl Slots {
             if nobody || since + VOTE_PATIENCE <= now {
                 return self.begin_lineage(number, now, now_ms);
             }
-            return self.say_ask(number);
+            return self.terms.say_ask(number, &mut self.cx);
         }
-        self.heal(number);
+        self.terms.heal(number, &mut self.cx);
         // Nobody is there who could vote.
         let silent = |life: Life| life == self.cx.me() || self.cx.liveness.is_silent(life, VOTE_PATIENCE, now);
         if term.triple.quorum() > 1 && term.triple.members().all(silent) {
@@ -132,7 +132,7 @@ impl Slots {
     }
 
     fn tend_copied(&mut self, number: u16, now: Instant, now_ms: u64) {
-        let Some(seat) = self.seats.get_mut(&number) else { return };
+        let Some(seat) = self.terms.get_mut(number) else { return };
         let Role::Copies(copy) = &mut seat.role else { return };
         let (term, voted, whole) = (seat.term, seat.voted, copy.whole);
         let from_witness = copy.source == Source::Witness && copy.hole != Hole::Closed;
@@ -154,7 +154,7 @@ impl Slots {
             self.bound_held(number);
             self.merge_again(number, now, now_ms);
             if voted.is_some() {
-                self.say_ask(number);
+                self.terms.say_ask(number, &mut self.cx);
             }
             return;
         }
@@ -166,7 +166,7 @@ impl Slots {
             return self.begin_lineage(number, now, now_ms);
         }
         if voted.is_some() {
-            return self.say_ask(number);
+            return self.terms.say_ask(number, &mut self.cx);
         }
         if whole {
             let others = self.cx.liveness.candidates(number, now);
@@ -174,14 +174,16 @@ impl Slots {
             // Whoever votes is there to keep what comes.
             let replica = witness.filter(|witness| !self.cx.liveness.is_gone(*witness)).or_else(|| others().next());
             let spare = others().find(|life| Some(*life) != replica);
-            self.ask(number, Triple { owner: self.cx.me(), replica, witness: spare }, now, now_ms);
+            let transition =
+                self.terms.ask(number, Triple { owner: self.cx.me(), replica, witness: spare }, now, &mut self.cx);
+            self.apply(number, transition, now, now_ms);
         }
     }
 
     /// The owner is silent and this copy is not whole: the witness may have what it lacks, if it was the replica before. Says
     /// whether that is still open.
     fn seek_help(&mut self, number: u16, now: Instant, now_ms: u64) -> bool {
-        let Some(seat) = self.seats.get(&number) else { return false };
+        let Some(seat) = self.terms.get(number) else { return false };
         let Role::Copies(copy) = &seat.role else { return false };
         let (Triple { owner, witness, .. }, met, source) = (seat.term.triple, copy.met, copy.source);
         let lacks = copy.hole != Hole::Closed;
@@ -192,7 +194,13 @@ impl Slots {
             // Nothing was shown in this term, and nothing will be: the witness may go on with what it has.
             let others = self.cx.liveness.candidates(number, now);
             let spare = others.into_iter().find(|life| *life != owner && *life != witness);
-            self.ask(number, Triple { owner: witness, replica: Some(self.cx.me()), witness: spare }, now, now_ms);
+            let transition = self.terms.ask(
+                number,
+                Triple { owner: witness, replica: Some(self.cx.me()), witness: spare },
+                now,
+                &mut self.cx,
+            );
+            self.apply(number, transition, now, now_ms);
         } else if lacks && source == Source::Owner {
             self.turn_to(number, Source::Witness);
         }
@@ -202,7 +210,7 @@ impl Slots {
     /// A slot that a client needs and this node does not own: opens it if that is this node's task, else follows its owner.
     pub(crate) fn open_or_follow(&mut self, number: u16) {
         let Some(now) = self.cx.timers.now() else { return };
-        if self.is_ownerless(number) && self.owner_of(number) == Some(self.cx.config.node) {
+        if self.terms.is_ownerless(number, &self.cx) && self.owner_of(number) == Some(self.cx.config.node) {
             self.open_ownerless(number, now, self.cx.timers.now_ms());
         }
         self.reassign(number, now);

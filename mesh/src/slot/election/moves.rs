@@ -4,14 +4,17 @@
 //! first, then the handover to it; at most [`MOVES_MAX`] planned backfills of a shard run at a time.
 
 use std::{
-    collections::{BTreeMap, BTreeSet},
+    collections::BTreeSet,
     time::{Duration, Instant},
 };
 
-use super::term_state::{Lead, Seat};
+use super::{
+    term_state::{Lead, Seat},
+    terms::Terms,
+};
 use crate::{
     NodeId,
-    slot::{Slot, Slots},
+    slot::{Slots, pubsub::Slot},
     wire::triple::{Life, Triple},
 };
 
@@ -33,13 +36,13 @@ pub(crate) struct Moves {
 
 impl Moves {
     /// Counts again, once per tick; the tick then adds the slots that still wait.
-    pub(crate) fn recount(&mut self, seats: &BTreeMap<u16, Seat>) {
+    pub(crate) fn recount(&mut self, terms: &Terms) {
         let is_running = |seat: &Seat| {
             let replica = seat.term.triple.replica;
             let replaces = seat.voted.is_some_and(|(next, _)| next.triple.replica != replica);
             seat.lead().is_some_and(|lead| replaces || (replica.is_some() && !lead.copied))
         };
-        self.running = seats.iter().filter(|(_, seat)| is_running(seat)).map(|(number, _)| *number).collect();
+        self.running = terms.iter().filter(|(_, seat)| is_running(seat)).map(|(number, _)| *number).collect();
         self.waiting.clear();
     }
 
@@ -71,7 +74,7 @@ impl Slots {
         let mut next = Some(number);
         while let Some(number) = next.filter(|_| !self.cx.liveness.is_stopping(now)) {
             let is_free = |seat: &Seat| seat.voted.is_none() && seat.lead().is_some_and(|lead| lead.merge.is_none());
-            if self.seats.get(&number).is_some_and(is_free) {
+            if self.terms.get(number).is_some_and(is_free) {
                 self.change_seats(number, now, now_ms);
             }
             next = self.moves.next_waiting();
@@ -85,9 +88,7 @@ impl Slots {
             Change::Planned(triple) => self.moves.admit(number).then_some(triple),
         });
         let hands_over = wanted.is_some_and(|triple| triple.owner != self.cx.me());
-        let (Some(Slot::Owner(book)), Some(lead)) =
-            (self.slots.get(&number), self.seats.get_mut(&number).and_then(Seat::lead_mut))
-        else {
+        let (Some(Slot::Owner(book)), Some(lead)) = (self.slots.get(number), self.terms.lead_mut(number)) else {
             return;
         };
         if hands_over && !(book.tail.is_empty() && lead.acked == Some(book.n)) {
@@ -96,7 +97,8 @@ impl Slots {
         }
         let was_busy = std::mem::take(&mut lead.busy_looks) > 0;
         if let Some(triple) = wanted {
-            self.ask(number, triple, now, now_ms);
+            let transition = self.terms.ask(number, triple, now, &mut self.cx);
+            self.apply(number, transition, now, now_ms);
         }
         if was_busy {
             self.publish_held(number, now, now_ms);
@@ -105,9 +107,9 @@ impl Slots {
 
     /// The replica set that the owner should request, if it differs from the present one.
     fn wanted(&self, number: u16, now: Instant) -> Option<Change> {
-        let seat = self.seats.get(&number)?;
+        let seat = self.terms.get(number)?;
         let (lead, triple @ Triple { owner, replica, witness }) = (seat.lead()?, seat.term.triple);
-        if self.foreign.contains_key(&number) || (replica.is_none() && !self.cx.liveness.is_settled()) {
+        if self.terms.rival(number).is_some() || (replica.is_none() && !self.cx.liveness.is_settled()) {
             // Another lineage may be the one that stays: this one does not grow meanwhile.
             return None;
         }

@@ -15,15 +15,10 @@ use std::{
 
 use crate::{
     NodeId,
-    slot::{
-        Scanned, Slot, Slots,
-        context::Scanner,
-        election::{Lead, Role, Seat},
-        log::brought,
-    },
+    slot::{Scanned, Slots, context::Scanner, election::Role, log::brought, pubsub::Slot},
     wire::{
         message::{FLAG_PAST, Frame, Refusal},
-        triple::{Known, Life, Say, Term},
+        triple::{Known, Term},
     },
 };
 
@@ -85,83 +80,8 @@ impl Merge {
 }
 
 impl Slots {
-    /// Another lineage of a slot that this node leads is known: the one that does not stay asks to come over.
-    pub(crate) fn heal(&mut self, number: u16) {
-        let (Some(seat), Some(foreign)) = (self.seats.get(&number), self.foreign.get(&number).copied()) else { return };
-        let term = seat.term;
-        if self.cx.liveness.is_gone(foreign.triple.owner) {
-            self.foreign.remove(&number);
-        } else if seat.lead().is_some_and(|lead| lead.merge.is_none()) {
-            let owner = foreign.triple.owner;
-            let say = if foreign.outranks(&term) { Say::Yield { term } } else { Say::Exists(term) };
-            self.cx.say(number, owner, say);
-        }
-    }
-
-    /// Another owner wants to give way to us.
-    pub(crate) fn handle_yield(&mut self, number: u16, from: Life, theirs: &Term, now: Instant, now_ms: u64) {
-        let Some(seat) = self.seats.get(&number) else { return };
-        let (term, leads) = (seat.term, seat.lead().is_some_and(|lead| lead.merge.is_none()));
-        if !leads || seat.is_handing_over() || theirs.id.lineage == term.id.lineage {
-            return self.cx.say(number, from, Say::Exists(term));
-        }
-        self.foreign.insert(number, *theirs);
-        if !term.outranks(theirs) || seat.lead().is_some_and(|lead| lead.recalls) {
-            // It asks again.
-            return;
-        }
-        if term.id.number > theirs.id.number {
-            if let Some(lead) = self.seats.get_mut(&number).and_then(Seat::lead_mut) {
-                // Nobody else writes from here on.
-                lead.unasked = None;
-            }
-            let Some(Slot::Owner(book)) = self.slots.get(&number) else { return };
-            let known = book.starts.known(book.n);
-            self.cx.say(number, from, Say::Welcome { term, known });
-        } else {
-            self.ask_above(number, term.triple, theirs.id.number, now, now_ms);
-        }
-    }
-
-    /// The owner of the lineage that stays is ready for what this one has.
-    pub(crate) fn handle_welcome(
-        &mut self,
-        number: u16,
-        from: Life,
-        (into, known): (Term, Known),
-        now: Instant,
-        now_ms: u64,
-    ) {
-        let Some(seat) = self.seats.get(&number) else { return };
-        let term = seat.term;
-        let free = |lead: &&Lead| lead.merge.is_none() && !lead.recalls && seat.voted.is_none();
-        let Some(lead) = seat.lead().filter(free) else { return };
-        let other = into.triple.owner == from && into.id.lineage != term.id.lineage;
-        if !other || into.id.number <= term.id.number || !into.outranks(&term) {
-            return;
-        }
-        // Whoever it is brought to, a frame has one name.
-        let (named, fresh) = (lead.merge_base, self.cx.scans.merge_base(number));
-        if let Some(lead) = self.seats.get_mut(&number).and_then(Seat::lead_mut) {
-            lead.merge_base = if named == 0 { fresh } else { named };
-            lead.merge = Some(Merge::new(into, known, HashSet::new(), lead.merge_base));
-        }
-        self.note_parted(number, now);
-        self.merge(number, now, now_ms);
-    }
-
-    /// Who is not heard any more may have gone over already, with members that were shown what this lineage has.
-    fn note_parted(&mut self, number: u16, now: Instant) {
-        let silent = |node: NodeId| !self.cx.liveness.is_responsive(node, now);
-        if let Some(Slot::Owner(book)) = self.slots.get_mut(&number)
-            && book.is_followed_by(silent)
-        {
-            book.part();
-        }
-    }
-
     fn merging(&mut self, number: u16) -> Option<&mut Merge> {
-        match &mut self.seats.get_mut(&number)?.role {
+        match &mut self.terms.get_mut(number)?.role {
             Role::Leads(lead) => lead.merge.as_mut(),
             Role::Copies(copy) => copy.brings.as_deref_mut(),
             Role::Watches(_) => self.offers.get_mut(&number)?.brings.as_mut(),
@@ -194,7 +114,7 @@ impl Slots {
         if let Some(after) = read_on {
             self.cx.scans.start(number, after, Scanner::Merge(number), &mut self.cx.outputs);
         }
-        if done && self.seats.get(&number).is_some_and(|seat| seat.lead().is_none()) {
+        if done && self.terms.get(number).is_some_and(|seat| seat.lead().is_none()) {
             self.write_anew(number);
         } else if done {
             // All of it is there now, under other names.
@@ -203,14 +123,8 @@ impl Slots {
         }
     }
 
-    /// Another node leads the lineage that frames are brought to: it is asked to take them, from the first.
-    pub(crate) fn merge_elsewhere(&mut self, number: u16, into: Term, now: Instant, now_ms: u64) {
-        self.foreign.insert(number, into);
-        self.stop_merging(number, now, now_ms);
-    }
-
-    fn stop_merging(&mut self, number: u16, now: Instant, now_ms: u64) {
-        if let Some(lead) = self.seats.get_mut(&number).and_then(|seat| seat.lead_mut()) {
+    pub(crate) fn stop_merging(&mut self, number: u16, now: Instant, now_ms: u64) {
+        if let Some(lead) = self.terms.lead_mut(number) {
             lead.merge = None;
         }
         self.publish_held(number, now, now_ms);
@@ -245,7 +159,7 @@ impl Slots {
     pub(crate) fn handle_merge_scanned(&mut self, number: u16, scanned: Option<Scanned>, now: Instant, now_ms: u64) {
         let (me, limits) = (self.cx.me(), self.cx.config.limits.clone());
         let Some(into) = self.merging(number).map(|merge| merge.into.id.lineage) else { return };
-        let (parted, settled, inherited) = match self.slots.get(&number) {
+        let (parted, settled, inherited) = match self.slots.get(number) {
             Some(Slot::Owner(book)) => (book.parted, book.settled_by(into), book.inherited()),
             // A replica's disk: whoever was shown that may be anywhere.
             Some(Slot::Follower(_)) | None => (u64::MAX, HashSet::new(), Vec::new()),

@@ -9,11 +9,11 @@
 
 use std::time::Instant;
 
-use super::subscriber::Stream;
+use super::{open_slots::Slot, subscriber::Stream};
 use crate::{
     NodeId,
     room::RoomKey,
-    slot::{Slot, Slots, context::Due},
+    slot::{Slots, context::Due},
     wire::message::Control,
 };
 
@@ -42,7 +42,7 @@ impl Slots {
 
     /// A follower sums up what it wants of a slot that we own.
     pub(crate) fn handle_digest(&mut self, from: NodeId, number: u16, told: Digest) {
-        let known = match self.slots.get_mut(&number) {
+        let known = match self.slots.get_mut(number) {
             Some(Slot::Owner(owner)) => {
                 let wanted = owner.rooms.iter().filter(|(_, room)| room.nodes.contains(&from));
                 let known = digest(wanted.map(|(room, _)| room));
@@ -53,7 +53,7 @@ impl Slots {
                 known
             }
             // It missed who leads the slot now, and would wait here for ever.
-            Some(Slot::Follower(_)) => return self.say_not_owner(from, number),
+            Some(Slot::Follower(_)) => return self.terms.say_not_owner(from, number, &mut self.cx),
             None => (0, 0),
         };
         if known != told {

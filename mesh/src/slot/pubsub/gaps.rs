@@ -5,16 +5,17 @@
 //!
 //! Invariants: whoever is told of a gap is told before anything that comes after it; a notice waits for a tick at most.
 
+use super::open_slots::Slot;
 use crate::{
     room::RoomKey,
-    slot::{Slot, Slots, Stamp},
+    slot::{Slots, Stamp},
 };
 
 impl Slots {
     /// Tells the members of `room` on this node that continuity was lost. The room of a whole namespace (it has no name)
     /// carries only volatile frames: it has no continuity to lose.
     pub(crate) fn gap(&mut self, room: &RoomKey) {
-        let (shards, stamp) = match self.slots.get(&room.slot()) {
+        let (shards, stamp) = match self.slots.get(room.slot()) {
             Some(Slot::Follower(follower)) => match follower.rooms.get(room) {
                 Some(room) => (room.shards, Stamp { lineage: room.facts().lineage, n: room.head }),
                 None => return,

@@ -9,10 +9,8 @@
 
 use std::collections::{BTreeMap, HashSet};
 
-use crate::{
-    room::RoomKey,
-    slot::{Slot, Slots},
-};
+use super::open_slots::Slot;
+use crate::{room::RoomKey, slot::Slots};
 
 /// A change of a room.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -43,7 +41,7 @@ impl Slots {
 
     /// Compares a slot, in which interest has changed, with what was told.
     pub(crate) fn compare_occupied(&mut self, number: u16) {
-        let (Some(desk), Some(Slot::Owner(book))) = (&mut self.desk, self.slots.get(&number)) else { return };
+        let (Some(desk), Some(Slot::Owner(book))) = (&mut self.desk, self.slots.get(number)) else { return };
         let told = desk.occupied.entry(number).or_default();
         let is_occupied = |room: &RoomKey| book.rooms.get(room).is_some_and(|room| room.is_occupied());
         for room in book.rooms.keys().filter(|room| is_occupied(room)) {

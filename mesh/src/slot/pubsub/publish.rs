@@ -3,21 +3,29 @@
 //! Invariants: a publish is answered exactly once, by its stamp or by a refusal; a frame is encoded once for the store and
 //! all peers; the answer comes after the frame's own outputs.
 
-use std::time::Instant;
+use std::{cell::LazyCell, sync::Arc, time::Instant};
 
-use super::subscriber::Follower;
+use bytes::Bytes;
+
+use super::{open_slots::Slot, subscriber::Follower};
 use crate::{
     NodeId,
     slot::{
-        Answer, Ask, Publish, Slot, Slots, Stamp,
+        Answer, Ask, Publish, Slots, Stamp,
+        context::{Context, Due},
         election::Seat,
-        log::{MERGED, Rules, Verdict, Waiter},
+        log::{Book, MERGED, Rules, Verdict, Waiter},
+        replication::Owner,
     },
     wire::{
         message::{Control, Frame, Origin, Refusal},
-        triple::Say,
+        triple::{Life, encode_keep, plain},
     },
 };
+
+/// Bytes of a slot that its replica is sent beyond what was shown. So a hot room stays far from filling that lane, where it would lose
+/// frames and keep the other rooms waiting; and whoever takes over inherits little that members would have to fetch.
+const WINDOW_BYTES: usize = 512 * 1024;
 
 /// Where a life begins to count its publishes. An owner's answer names no life: one that was meant for the life before, and comes
 /// when the next has its link already, must not answer what that one published. `generation` is when it began, in milliseconds, and nobody
@@ -62,60 +70,45 @@ impl Slots {
     /// Publishes a frame of this node, now or again after the slot changed hands.
     pub(crate) fn publish_frame(&mut self, frame: Frame, ask: Ask, is_new: bool, now: Instant, now_ms: u64) {
         let number = frame.slot;
-        let limits = self.cx.config.limits.clone();
-        let deadline = now + limits.publish_timeout(frame.payload.len());
-        self.slot(number);
-        let seat = self.seats.get_mut(&number);
+
+        let deadline = now + self.cx.config.limits.publish_timeout(frame.payload.len());
+        let is_owned = matches!(self.slot(number), Slot::Owner(_));
+        let seat = self.terms.get_mut(number);
         if let Some(lead) = seat.filter(|seat| seat.is_closed()).and_then(|seat| seat.lead_mut()) {
             if let Err((ask, refusal)) = lead.held.push(frame, ask, deadline) {
                 self.cx.outputs.answer(ask, refusal);
             }
             return;
         }
-        let (storage, alone, remember) =
-            (self.storage_of(number), self.is_alone(number), self.seats.contains_key(&number));
-        match self.slot(number) {
-            Slot::Owner(book) => {
-                let verdict =
-                    book.publish(frame, is_new, &Rules { limits: &limits, storage, alone, remember, now, now_ms });
-                let result = if matches!(verdict, Verdict::Early | Verdict::Ignore) {
-                    // Its stamp was forgotten: it may have had an effect.
-                    Some(Err(Refusal::Timeout))
-                } else {
-                    self.perform(number, verdict, Waiter::Here(ask, deadline), now_ms)
-                };
-                if let Some(result) = result {
-                    self.cx.outputs.answer(ask, Answer::Published(result));
-                }
-            }
-            Slot::Follower(follower) => match follower.unanswered.push(frame, ask, deadline) {
-                Ok(()) => {
-                    self.attend(number, now);
-                    self.send_newest(number, now);
-                }
-                Err((ask, refusal)) => self.cx.outputs.answer(ask, refusal),
-            },
+        if !is_owned {
+            return self.forward(frame, ask, deadline, now);
+        }
+        let waiter = Waiter::Here(ask, deadline);
+        let result = match self.append(frame, is_new, now, now_ms) {
+            // Its stamp was forgotten: it may have had an effect.
+            None | Some(Verdict::Early | Verdict::Ignore) => Some(Err(Refusal::Timeout)),
+            Some(verdict) => self.perform(number, verdict, waiter, now_ms),
+        };
+        if let Some(result) = result {
+            reply(number, waiter, result, &mut self.cx);
         }
     }
 
     /// A publish of another node.
     pub(crate) fn handle_remote_publish(&mut self, from: NodeId, frame: Frame, now: Instant, now_ms: u64) {
         let (number, origin) = (frame.slot, frame.origin);
-        let limits = self.cx.config.limits.clone();
+
         self.slot(number);
-        if self.seats.get(&number).is_some_and(Seat::is_closed) {
+        if self.terms.get(number).is_some_and(Seat::is_closed) {
             // It comes again, here or to the next owner.
             return;
         }
-        let (storage, alone, remember) =
-            (self.storage_of(number), self.is_alone(number), self.seats.contains_key(&number));
-        let Slot::Owner(book) = self.slot(number) else {
-            return self.say_not_owner(from, number);
-        };
         let brings_news = origin.shard == MERGED && !frame.is_past();
-        let verdict = book.publish(frame, false, &Rules { limits: &limits, storage, alone, remember, now, now_ms });
+        let Some(verdict) = self.append(frame, false, now, now_ms) else {
+            return self.terms.say_not_owner(from, number, &mut self.cx);
+        };
         if let (true, Verdict::Kept(stamp)) = (brings_news, &verdict)
-            && let Some(lead) = self.seats.get_mut(&number).and_then(Seat::lead_mut)
+            && let Some(lead) = self.terms.lead_mut(number)
             && lead.early.is_empty()
         {
             // Whoever comes here from the owner that brought it, because that is gone, was shown it there. Who waits already waits
@@ -126,19 +119,15 @@ impl Slots {
             return self.cx.send(from, number, Control::Resend { slot: number }.encode());
         }
         self.cx.stats.released_for_peers += u64::from(matches!(verdict, Verdict::Release(..) | Verdict::Kept(_)));
-        let (slot, shard, oseq) = (number, origin.shard, origin.oseq);
-        let waiter = Waiter::There { node: from, shard, oseq };
-        let Some(result) = self.perform(number, verdict, waiter, now_ms) else { return };
-        let answer = match result {
-            Ok(Stamp { lineage, n }) => Control::Published { slot, shard, oseq, lineage, n },
-            Err(why) => Control::Refused { slot, shard, oseq, why },
-        };
-        self.cx.send(from, number, answer.encode());
+        let waiter = Waiter::There { node: from, shard: origin.shard, oseq: origin.oseq };
+        if let Some(result) = self.perform(number, verdict, waiter, now_ms) {
+            reply(number, waiter, result, &mut self.cx);
+        }
     }
 
     /// The owner's answer to a publish of ours.
     pub(crate) fn handle_published(&mut self, from: NodeId, slot: u16, oseq: u64, result: Result<Stamp, Refusal>) {
-        if let Some(Slot::Follower(follower)) = self.slots.get_mut(&slot)
+        if let Some(follower) = self.slots.follower_mut(slot)
             && follower.owner == Some(from)
             && let Some(ask) = follower.unanswered.answered(oseq)
         {
@@ -156,20 +145,20 @@ impl Slots {
     ) -> Option<Result<Stamp, Refusal>> {
         match verdict {
             Verdict::Release(frame, stamp) => {
-                self.hand_out(number, &frame, || frame.encode());
+                hand_out(self.slots.book(number)?, &frame, || frame.encode(), &mut self.cx);
                 Some(Ok(stamp))
             }
             Verdict::Kept(stamp) => {
-                self.wait(number, stamp.n, waiter);
-                self.send_kept(number);
-                if self.is_alone(number) {
+                self.slots.book_mut(number)?.wait(stamp.n, waiter);
+                self.owner(number)?.send_kept();
+                if self.terms.is_alone(number) {
                     // Others wait before it, and nobody will ack them.
                     self.release_tail(number, now_ms);
                 }
                 None
             }
             Verdict::Waits(stamp) => {
-                self.wait(number, stamp.n, waiter);
+                self.slots.book_mut(number)?.wait(stamp.n, waiter);
                 None
             }
             Verdict::Repeat(stamp) => Some(Ok(stamp)),
@@ -178,37 +167,9 @@ impl Slots {
         }
     }
 
-    /// This node cannot take what is for the slot's owner; it says who can, if it knows.
-    pub(crate) fn say_not_owner(&mut self, to: NodeId, number: u16) {
-        if let Some(seat) = self.seats.get(&number) {
-            let term = seat.term;
-            self.cx.say_to(number, to, Say::Exists(term));
-        }
-        self.cx.send(to, number, Control::NotOwner { slot: number }.encode());
-    }
-
-    fn wait(&mut self, number: u16, n: u64, waiter: Waiter) {
-        if let Some(Slot::Owner(book)) = self.slots.get_mut(&number) {
-            book.wait(n, waiter);
-        }
-    }
-
-    /// Nobody else has to hold a frame of this slot before it is shown.
-    pub(crate) fn is_alone(&self, number: u16) -> bool {
-        self.seats.get(&number).is_none_or(Seat::is_alone)
-    }
-
-    /// Whether a slot can keep more. Where another node holds everything, this one's disk may be full.
-    fn storage_of(&self, number: u16) -> Result<(), Refusal> {
-        if self.seats.get(&number).is_some_and(Seat::lacks_quorum) {
-            return Err(Refusal::NoQuorum);
-        }
-        self.cx.stores.admits(|| self.has_replica_in_sync(number))
-    }
-
     /// Publishes what came while the slot was being handed over and was not.
     pub(crate) fn publish_held(&mut self, number: u16, now: Instant, now_ms: u64) {
-        let lead = self.seats.get_mut(&number).filter(|seat| !seat.is_closed()).and_then(|seat| seat.lead_mut());
+        let lead = self.terms.get_mut(number).filter(|seat| !seat.is_closed()).and_then(|seat| seat.lead_mut());
         let held = lead.map(|lead| std::mem::take(&mut lead.held)).unwrap_or_default();
         for (frame, ask) in held.into_publishes() {
             self.publish_frame(frame, ask, true, now, now_ms);
@@ -217,12 +178,12 @@ impl Slots {
 
     /// Tells those of this node who have waited long enough for a slot that it leads, also while it gives way.
     pub(crate) fn give_up_publishes(&mut self, number: u16, now: Instant) {
-        if let Some(Slot::Owner(book)) = self.slots.get_mut(&number) {
+        if let Some(book) = self.slots.book_mut(number) {
             for ask in book.overdue(now) {
                 self.cx.outputs.answer(ask, Answer::Published(Err(Refusal::Timeout)));
             }
         }
-        let lead = self.seats.get_mut(&number).and_then(Seat::lead_mut);
+        let lead = self.terms.lead_mut(number);
         for (ask, refusal) in lead.map(|lead| lead.held.give_up(now)).unwrap_or_default() {
             self.cx.outputs.answer(ask, refusal);
         }
@@ -230,7 +191,7 @@ impl Slots {
 
     /// Sends the newest publish of the slot, unless it has to wait.
     fn send_newest(&mut self, number: u16, now: Instant) {
-        let (lineage, space) = (self.lineage_of(number), self.space_to_owner(number));
+        let (lineage, space) = (self.terms.lineage_of(number), self.space_to_owner(number));
         if space == 0 {
             self.cx.pace.wait(number);
         } else if let Some((owner, follower)) = self.reachable(number)
@@ -243,7 +204,7 @@ impl Slots {
 
     /// Sends unanswered publishes of the slot, in order and as far as the lane has space: all, or only those that are due.
     pub(crate) fn resend(&mut self, number: u16, all: bool, now: Instant) {
-        let (lineage, space) = (self.lineage_of(number), self.space_to_owner(number));
+        let (lineage, space) = (self.terms.lineage_of(number), self.space_to_owner(number));
         let Some((owner, follower)) = self.reachable(number) else { return };
         let (frames, more) = follower.unanswered.due_to_send(all, space, lineage, now);
         for frame in frames {
@@ -260,19 +221,140 @@ impl Slots {
         waiting.map_or(0, |(owner, bytes)| self.cx.pace.space(owner, number, bytes))
     }
 
-    /// The lineage that the slot is in, as far as this node knows; 0 = it knows of none.
-    fn lineage_of(&self, number: u16) -> u64 {
-        self.seats.get(&number).map_or(0, |seat| seat.term.id.lineage)
-    }
-
     /// The slot and its owner, if that is another node and its link is up.
     pub(crate) fn reachable(&mut self, number: u16) -> Option<(NodeId, &mut Follower)> {
-        match self.slots.get_mut(&number) {
+        match self.slots.get_mut(number) {
             Some(Slot::Follower(follower)) => {
                 let owner = follower.owner.filter(|owner| self.cx.liveness.is_linked(*owner))?;
                 Some((owner, follower))
             }
             Some(Slot::Owner(_)) | None => None,
+        }
+    }
+
+    /// Commits what it can, then sends the replica the frames that now fit into its window.
+    pub(crate) fn flush(&mut self, number: u16, now_ms: u64) {
+        self.release_tail(number, now_ms);
+        if let Some(mut owner) = self.owner(number) {
+            owner.send_kept();
+        }
+    }
+
+    /// Appends a publish to the log of a slot that this node owns, unless it is a duplicate or has to be refused.
+    fn append(&mut self, frame: Frame, is_new: bool, now: Instant, now_ms: u64) -> Option<Verdict> {
+        let number = frame.slot;
+        let (storage, alone, remember) =
+            (self.terms.storage_of(number, &self.cx), self.terms.is_alone(number), self.terms.contains(number));
+        let rules = Rules { limits: &self.cx.config.limits, storage, alone, remember, now, now_ms };
+        Some(self.slots.book_mut(number)?.publish(frame, is_new, &rules))
+    }
+
+    fn forward(&mut self, frame: Frame, ask: Ask, deadline: Instant, now: Instant) {
+        let number = frame.slot;
+        let Some(follower) = self.slots.follower_mut(number) else { return };
+        match follower.unanswered.push(frame, ask, deadline) {
+            Ok(()) => {
+                self.attend(number, now);
+                self.send_newest(number, now);
+            }
+            Err((ask, refusal)) => self.cx.outputs.answer(ask, refusal),
+        }
+    }
+}
+
+impl Owner<'_> {
+    /// Sends the replica what it was not sent of the tail, as far as the window allows.
+    pub(crate) fn send_kept(&mut self) {
+        let (number, Owner { seat, book, cx, .. }) = (self.number, self);
+        let term = seat.term;
+        let (Some(replica), Some(lead)) = (term.triple.replica, seat.lead_mut()) else { return };
+        if !cx.liveness.reaches(replica) {
+            return;
+        }
+
+        let acked = lead.acked.unwrap_or(0);
+        let Some(window_end) = book.tail.front().map(|first| first.start + WINDOW_BYTES) else { return };
+        for tailed in book.behind(acked.max(lead.sent)).take_while(|tailed| tailed.start < window_end) {
+            if !cx.pace.has_room(replica.node, number) {
+                return cx.pace.wait(number);
+            }
+            if tailed.said_in != term.id {
+                (tailed.keep, tailed.said_in) = (encode_keep(term.id, &tailed.frame), term.id);
+            }
+            lead.sent = tailed.frame.n;
+            cx.send(replica.node, number, tailed.keep.clone());
+        }
+    }
+
+    /// Records an acknowledgement of the current term. For one with the replica's offset, returns whether the replica has just caught up.
+    pub(crate) fn record_ack(&mut self, from: Life, n: Option<u64>, whole: bool) -> Option<bool> {
+        let (triple, lacks_quorum) = (self.seat.term.triple, self.seat.lacks_quorum());
+        let lead = self.seat.lead_mut()?;
+        if triple.witness == Some(from) {
+            lead.witness_met = true;
+        }
+        let n = n.filter(|_| triple.replica == Some(from))?;
+        lead.acked = lead.acked.max(Some(n.min(self.book.n)));
+        if !lacks_quorum {
+            lead.unasked = None;
+        }
+        Some(!std::mem::replace(&mut lead.copied, whole) && whole)
+    }
+
+    /// Commits the frames that the replica has acknowledged, as far as the lanes have space, and replies to their publishers.
+    /// Returns `false` if the slot is frozen, and commits nothing then.
+    pub(crate) fn commit(&mut self, now_ms: u64) -> bool {
+        let (number, Owner { seat, book, cx, .. }) = (self.number, self);
+        let (false, Some(lead)) = (seat.gives_way(), seat.lead()) else { return false };
+        let upto = if seat.is_alone() { u64::MAX } else { lead.acked.unwrap_or(0) };
+        let before = book.shown;
+        while cx.pace.may_show(number, book, upto, now_ms)
+            && let Some(tailed) = book.show_next(upto, &cx.config.limits, now_ms)
+        {
+            let bytes = || if tailed.keep.is_empty() { tailed.frame.encode() } else { plain(&tailed.keep) };
+            hand_out(book, &tailed.frame, bytes, cx);
+            let stamp = Stamp { lineage: tailed.frame.lineage, n: tailed.frame.n };
+            for waiter in tailed.waiting {
+                reply(number, waiter, Ok(stamp), cx);
+            }
+        }
+        if book.shown != before {
+            cx.outputs.schedule(Due::Commit, number);
+        }
+        true
+    }
+}
+
+/// Gives a frame that was shown to the store, to the interested nodes and to this node's shards with members. Its `bytes` are
+/// made if somebody needs them.
+pub(crate) fn hand_out(book: &Book, frame: &Arc<Frame>, bytes: impl FnOnce() -> Bytes, cx: &mut Context) {
+    let bytes = LazyCell::new(bytes);
+
+    let (nodes, shards, delivered) = book
+        .rooms
+        .get(&frame.room)
+        .map_or_else(Default::default, |room| (room.nodes.clone(), room.shards, room.delivered));
+    for node in nodes {
+        cx.send(node, frame.slot, bytes.clone());
+    }
+    if cx.config.limits.kept(&frame.room).size > 0 {
+        cx.disk.append(frame.clone(), bytes.clone(), &mut cx.outputs);
+    }
+    if frame.n > delivered {
+        cx.outputs.deliver(shards, frame);
+    }
+}
+
+/// Sends a publisher the result of its publish.
+fn reply(slot: u16, to: Waiter, result: Result<Stamp, Refusal>, cx: &mut Context) {
+    match to {
+        Waiter::Here(ask, _) => cx.outputs.answer(ask, Answer::Published(result)),
+        Waiter::There { node, shard, oseq } => {
+            let reply = match result {
+                Ok(Stamp { lineage, n }) => Control::Published { slot, shard, oseq, lineage, n },
+                Err(why) => Control::Refused { slot, shard, oseq, why },
+            };
+            cx.send(node, slot, reply.encode());
         }
     }
 }

@@ -17,7 +17,7 @@ use crate::{
         log::{RoomFacts, RoomLog, Shards},
         read::PendingJoin,
     },
-    wire::message::Frame,
+    wire::{message::Frame, triple::Life},
 };
 
 /// Frames, and their payload bytes, held while a gap is being filled; beyond them the owner is asked anew.
@@ -200,6 +200,12 @@ impl Follower {
     /// Whether something waits for the owner.
     pub(crate) fn is_waiting(&self) -> bool {
         !self.unanswered.is_empty() || self.rooms.values().any(|room| !room.is_following())
+    }
+
+    /// Whether members of this node are shown what that owner shows.
+    pub(crate) fn follows(&self, owner: Life) -> bool {
+        let shown = |room: &Followed| room.lineage.is_some() && !room.shards.is_empty();
+        self.owner == Some(owner.node) && self.rooms.values().any(shown)
     }
 }
 

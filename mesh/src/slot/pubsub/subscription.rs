@@ -7,12 +7,15 @@ use std::{sync::Arc, time::Instant};
 
 use bytes::Bytes;
 
-use super::subscriber::{Accepted, Followed, Held, Stream};
+use super::{
+    open_slots::Slot,
+    subscriber::{Accepted, Followed, Held, Stream},
+};
 use crate::{
     NodeId,
     room::RoomKey,
     slot::{
-        Found, Slot, Slots, Stamp,
+        Found, Slots, Stamp,
         context::Due,
         log::{MERGED, Range, RoomFacts},
         read::{Early, PendingJoin},
@@ -71,7 +74,7 @@ impl Slots {
             Control::InterestDrop { room } => {
                 let room = key(room)?;
                 let slot = room.slot();
-                if let Some(Slot::Owner(owner)) = self.slots.get_mut(&slot)
+                if let Some(owner) = self.slots.book_mut(slot)
                     && let Some(room) = owner.rooms.get_mut(&room)
                 {
                     room.nodes.retain(|node| *node != from);
@@ -115,11 +118,11 @@ impl Slots {
     /// A peer has members of `room`: from here on it gets the frames, and is told where it starts.
     pub(crate) fn handle_interest(&mut self, from: NodeId, room: &RoomKey) {
         let number = room.slot();
-        if self.defers(number, || Early::Interest(from, room.clone())) {
+        if self.owner(number).is_some_and(|mut owner| owner.defer(|| Early::Interest(from, room.clone()))) {
             return;
         }
         let Slot::Owner(owner) = self.slot(number) else {
-            return self.say_not_owner(from, number);
+            return self.terms.say_not_owner(from, number, &mut self.cx);
         };
         let owned = owner.room(room);
         if !owned.nodes.contains(&from) {
@@ -143,7 +146,7 @@ impl Slots {
     /// The owner's answer: the stream of `room` starts here.
     fn handle_interest_ack(&mut self, from: NodeId, room: &RoomKey, facts: RoomFacts, now: Instant, now_ms: u64) {
         let number = room.slot();
-        let Some(Slot::Follower(follower)) = self.slots.get_mut(&number) else { return };
+        let Some(follower) = self.slots.follower_mut(number) else { return };
         if follower.owner != Some(from) {
             return;
         }
@@ -176,7 +179,7 @@ impl Slots {
 
     /// Joins that waited for the stream to open.
     fn serve_joins(&mut self, room: &RoomKey, now: Instant, now_ms: u64) {
-        if let Some(followed) = self.followed(room) {
+        if let Some(followed) = self.slots.followed(room) {
             for join in std::mem::take(&mut followed.joins) {
                 self.join(room, join, now, now_ms);
             }
@@ -186,7 +189,7 @@ impl Slots {
     /// A frame the owner stamped.
     fn handle_stamped(&mut self, from: NodeId, frame: &Arc<Frame>, now: Instant) {
         let limits = self.cx.config.limits.clone();
-        let Some(Slot::Follower(follower)) = self.slots.get_mut(&frame.slot) else { return };
+        let Some(follower) = self.slots.follower_mut(frame.slot) else { return };
         if follower.owner != Some(from) {
             return;
         }
@@ -217,7 +220,7 @@ impl Slots {
     }
 
     pub(crate) fn ask_again(&mut self, room: &RoomKey) {
-        if let Some(followed) = self.followed(room) {
+        if let Some(followed) = self.slots.followed(room) {
             followed.stream = Stream::Asking { asked_at: None, whole: false };
         }
     }
@@ -225,7 +228,7 @@ impl Slots {
     /// Keeps a join until the owner has said where `room` stands, and asks it, unless it is being asked. Joins that come meanwhile
     /// and mind what is on its way here share the next question.
     pub(crate) fn wait_for_owner(&mut self, room: &RoomKey, mut join: PendingJoin, now: Instant) {
-        let Some(followed) = self.followed(room) else { return };
+        let Some(followed) = self.slots.followed(room) else { return };
         let checks = followed.is_following();
         if checks {
             followed.stream = Stream::Asking { asked_at: None, whole: true };
@@ -233,7 +236,7 @@ impl Slots {
         if checks || (followed.lineage.is_none() && followed.joins.is_empty()) {
             self.announce(room.slot(), room, now);
         }
-        if let Some(followed) = self.followed(room) {
+        if let Some(followed) = self.slots.followed(room) {
             join.checked |= followed.was_asked_at(now);
             followed.joins.push(join);
         }
@@ -242,7 +245,7 @@ impl Slots {
 
     fn fill(&mut self, room: &RoomKey, range: Range) {
         let read = self.cx.outputs.next_id();
-        if let Some(followed) = self.followed(room) {
+        if let Some(followed) = self.slots.followed(room) {
             followed.stream = Stream::Filling { read, upto: range.upto, held: Held::default() };
         }
         self.fetch_missing(read, room, range);
@@ -251,7 +254,7 @@ impl Slots {
     /// What was missing, from the owner. Joins wait one tick longer: their turn comes with the next answer.
     pub(crate) fn handle_filled(&mut self, room: &RoomKey, read: u64, facts: RoomFacts, found: Found) {
         let limits = self.cx.config.limits.clone();
-        let Some(followed) = self.followed(room) else { return };
+        let Some(followed) = self.slots.followed(room) else { return };
         let Stream::Filling { read: expected, upto, held } = &mut followed.stream else { return };
         if *expected != read {
             return;
@@ -292,16 +295,9 @@ impl Slots {
         }
     }
 
-    pub(crate) fn followed(&mut self, room: &RoomKey) -> Option<&mut Followed> {
-        match self.slots.get_mut(&room.slot()) {
-            Some(Slot::Follower(follower)) => follower.rooms.get_mut(room),
-            Some(Slot::Owner(_)) | None => None,
-        }
-    }
-
     /// Joins of rooms whose stream is open again.
     pub(crate) fn ready_joins(&mut self, number: u16) -> Vec<(RoomKey, Vec<PendingJoin>)> {
-        let Some(Slot::Follower(follower)) = self.slots.get_mut(&number) else { return Vec::new() };
+        let Some(follower) = self.slots.follower_mut(number) else { return Vec::new() };
         let open = follower.rooms.iter_mut().filter(|(_, room)| room.is_following() && !room.joins.is_empty());
         open.map(|(key, room)| (key.clone(), std::mem::take(&mut room.joins))).collect()
     }

@@ -23,19 +23,16 @@ use std::{
 
 use smallvec::SmallVec;
 
-use super::subscriber::Follower;
+use super::{open_slots::Slot, subscriber::Follower};
 use crate::{
     NodeId,
     room::RoomKey,
     slot::{
-        Answer, Ask, Slot, Slots, Stamp,
+        Answer, Ask, Slots, Stamp,
         context::Due,
         log::{Granted, Nodes},
     },
-    wire::{
-        message::{Control, Frame, NO_TERM},
-        triple::Say,
-    },
+    wire::message::{Control, Frame, NO_TERM},
 };
 
 /// How long an origin believes in a lease that nobody renews or changes.
@@ -102,9 +99,7 @@ impl Slots {
         let (number, oseq) = (frame.slot, frame.origin.oseq);
         if let Slot::Follower(_) = self.slot(number) {
             self.cx.stats.unreached += 1;
-            if let Some(term) = self.seats.get(&number).map(|seat| seat.term) {
-                self.cx.say_to(number, from, Say::Exists(term));
-            }
+            self.terms.send_term(number, from, &mut self.cx);
             return;
         }
         self.cx.stats.released_for_peers += 1;
@@ -116,7 +111,7 @@ impl Slots {
     /// A message for the members here, from its origin or from the owner.
     pub(crate) fn handle_volatile(&mut self, from: NodeId, frame: &Arc<Frame>) {
         let origin = frame.origin.node;
-        let shards = match self.slots.get(&frame.slot) {
+        let shards = match self.slots.get(frame.slot) {
             Some(Slot::Owner(book)) if origin == from => book.rooms.get(&frame.room).map(|room| room.shards),
             Some(Slot::Follower(follower)) if origin == from || follower.owner == Some(from) => {
                 follower.rooms.get(&frame.room).map(|room| room.shards)
@@ -131,7 +126,7 @@ impl Slots {
 
     /// As owner: gives a message to everybody who wants it, but not back to where it came from.
     fn spread(&mut self, frame: &Arc<Frame>, without: Option<NodeId>) {
-        let Some(Slot::Owner(book)) = self.slots.get(&frame.slot) else { return };
+        let Some(book) = self.slots.book(frame.slot) else { return };
         let Some(room) = book.rooms.get(&frame.room) else { return };
         let shards = room.shards;
         let nodes: Nodes = room.nodes.iter().copied().filter(|node| Some(*node) != without).collect();
@@ -149,7 +144,7 @@ impl Slots {
     /// As owner: tells an origin who wants the room, and that it will hear of changes; `false` if nobody does.
     fn grant(&mut self, to: NodeId, room: &RoomKey, upto: u64, now: Instant) -> bool {
         let me = self.cx.config.node;
-        let Some(Slot::Owner(book)) = self.slots.get_mut(&room.slot()) else { return false };
+        let Some(book) = self.slots.book_mut(room.slot()) else { return false };
         let wanted = book.wanted_by(room, me);
         if wanted.is_empty() {
             return false;
@@ -176,7 +171,7 @@ impl Slots {
         let me = self.cx.config.node;
         for number in self.cx.outputs.take_due(Due::Leases) {
             self.compare_occupied(number);
-            let Some(Slot::Owner(book)) = self.slots.get_mut(&number) else { continue };
+            let Some(book) = self.slots.book_mut(number) else { continue };
             for (room, wanted, lessees) in book.changed_leases(me) {
                 for (lessee, _) in lessees {
                     self.say_lease(lessee, &room, UNASKED, &wanted);
@@ -193,7 +188,7 @@ impl Slots {
         (upto, nodes): (u64, Option<&[u8]>),
         now: Instant,
     ) {
-        let Some(Slot::Follower(follower)) = self.slots.get_mut(&room.slot()) else { return };
+        let Some(follower) = self.slots.follower_mut(room.slot()) else { return };
         if follower.owner != Some(from) {
             return;
         }

@@ -11,7 +11,7 @@ use super::Asker;
 use crate::{
     NodeId,
     room::RoomKey,
-    slot::{Slot, Slots, election::Seat, log::Range},
+    slot::{Slots, context::Outputs, log::Range, replication::Owner},
 };
 
 /// Questions of one slot that may wait.
@@ -29,43 +29,10 @@ pub(crate) enum Early {
 }
 
 impl Slots {
-    /// Whether frames that may have been shown by an earlier owner were not shown by this one yet.
-    fn inherits(&self, number: u16) -> bool {
-        let base = self.seats.get(&number).and_then(|seat| seat.lead()).map_or(0, |lead| lead.base);
-        matches!(self.slots.get(&number), Some(Slot::Owner(book)) if book.shown < base)
-    }
-
-    /// Keeps a question that comes early, and says whether it was one.
-    pub(crate) fn defers(&mut self, number: u16, question: impl FnOnce() -> Early) -> bool {
-        if !self.inherits(number) {
-            return false;
-        }
-        let Some(lead) = self.seats.get_mut(&number).and_then(|seat| seat.lead_mut()) else { return false };
-        if lead.early.len() < EARLY_MAX {
-            lead.early.push(question());
-            return true;
-        }
-        match question() {
-            // It is said again.
-            Early::Interest(..) => {}
-            Early::Asked(_, asker) => self.cannot_ask(asker),
-            Early::Read(request, ..) => self.cannot_read(request),
-        }
-        true
-    }
-
-    /// Answers what came early, if it is early no more.
-    pub(crate) fn answer_early(&mut self, number: u16) {
-        let waits = |seat: &Seat| seat.lead().is_some_and(|lead| !lead.early.is_empty());
-        if !self.seats.get(&number).is_some_and(waits) || self.inherits(number) {
-            return;
-        }
-        let (Some(lead), Some(now)) =
-            (self.seats.get_mut(&number).and_then(|seat| seat.lead_mut()), self.cx.timers.now())
-        else {
-            return;
-        };
-        for early in std::mem::take(&mut lead.early) {
+    /// Serves the requests that a new owner held back.
+    pub(crate) fn answer_early(&mut self, early: Vec<Early>) {
+        let Some(now) = self.cx.timers.now() else { return };
+        for early in early {
             match early {
                 Early::Interest(node, room) => {
                     if self.cx.liveness.is_linked(node) {
@@ -82,11 +49,46 @@ impl Slots {
     pub(crate) fn ask_elsewhere(&mut self, early: Vec<Early>, now: Instant, now_ms: u64) {
         for early in early {
             match early {
-                // Whoever hears of the new owner says it again.
-                Early::Interest(..) => {}
                 Early::Asked(room, asker) => self.read_again(&room, asker, now, now_ms),
-                Early::Read(request, ..) => self.cannot_read(request),
+                Early::Interest(..) | Early::Read(..) => early.refuse(&mut self.cx.outputs),
             }
+        }
+    }
+}
+
+impl Owner<'_> {
+    /// Whether frames that may have been shown by an earlier owner were not shown by this one yet.
+    pub(crate) fn inherits(&self) -> bool {
+        self.seat.lead().is_some_and(|lead| self.book.shown < lead.base)
+    }
+
+    /// Holds back a request while inherited frames are uncommitted, and returns whether it did. A full queue refuses the request.
+    pub(crate) fn defer(&mut self, request: impl FnOnce() -> Early) -> bool {
+        let inherits = self.inherits();
+        let Some(lead) = self.seat.lead_mut().filter(|_| inherits) else { return false };
+        if lead.early.len() < EARLY_MAX {
+            lead.early.push(request());
+        } else {
+            request().refuse(&mut self.cx.outputs);
+        }
+        true
+    }
+
+    /// Takes the requests that were held back, if all inherited frames are committed.
+    pub(crate) fn take_deferred(&mut self) -> Vec<Early> {
+        let is_ready = !self.inherits();
+        self.seat.lead_mut().filter(|_| is_ready).map(|lead| std::mem::take(&mut lead.early)).unwrap_or_default()
+    }
+}
+
+impl Early {
+    /// Replies that this node cannot serve the request.
+    pub(crate) fn refuse(self, outputs: &mut Outputs) {
+        match self {
+            // It is said again.
+            Early::Interest(..) => {}
+            Early::Asked(_, asker) => asker.refuse(outputs),
+            Early::Read(request, ..) => Asker::Peer(request).refuse(outputs),
         }
     }
 }

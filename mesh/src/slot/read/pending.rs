@@ -9,10 +9,9 @@ use super::{Asker, Reading, deferred::Early};
 use crate::{
     room::RoomKey,
     slot::{
-        Answer, Slot, Slots,
-        election::Seat,
-        log::{Reply, UNREACHABLE},
-        pubsub::Stream,
+        Slots,
+        log::Reply,
+        pubsub::{Slot, Stream},
     },
 };
 
@@ -23,18 +22,18 @@ impl Slots {
             return self.fill_again(&reading.room);
         }
         let until = reading.asker.deadline();
-        let led_elsewhere = matches!(self.slots.get(&reading.room.slot()), Some(Slot::Follower(_)));
+        let led_elsewhere = matches!(self.slots.get(reading.room.slot()), Some(Slot::Follower(_)));
         if led_elsewhere && until.zip(self.cx.timers.now()).is_some_and(|(until, now)| now < until) {
             self.unheard.push((reading.room.clone(), reading.asker));
         } else {
-            self.cannot_ask(reading.asker);
+            reading.asker.refuse(&mut self.cx.outputs);
         }
     }
 
     /// A question that was to fill a stream came to nothing. A later one may have filled it, or may be about to: then the end of this
     /// one must not stop what goes on.
     fn fill_again(&mut self, room: &RoomKey) {
-        let waits_for = match self.followed(room).map(|followed| &followed.stream) {
+        let waits_for = match self.slots.followed(room).map(|followed| &followed.stream) {
             Some(Stream::Filling { read, .. }) => Some(*read),
             Some(Stream::Asking { .. } | Stream::Following) | None => None,
         };
@@ -58,7 +57,7 @@ impl Slots {
         late.sort_unstable();
         let late = late.into_iter().filter_map(|read| self.readings.remove(&read));
         let mut askers: Vec<Asker> = late.map(|reading| reading.asker).collect();
-        for lead in self.seats.values_mut().filter_map(Seat::lead_mut) {
+        for lead in self.terms.leads_mut() {
             lead.early.retain(|early| match early {
                 Early::Asked(_, asker) if is_late(*asker) => {
                     askers.push(*asker);
@@ -68,17 +67,7 @@ impl Slots {
             });
         }
         for asker in askers {
-            self.cannot_ask(asker);
-        }
-    }
-
-    /// Tells whoever waits that there is no answer.
-    pub(crate) fn cannot_ask(&mut self, asker: Asker) {
-        match asker {
-            Asker::Join(join) => self.cx.outputs.answer(join.ask, Answer::Joined(Err(UNREACHABLE))),
-            Asker::Page(page) => self.cx.outputs.answer(page.ask, Answer::History(Err(UNREACHABLE))),
-            Asker::Peer(request) => self.cannot_read(request),
-            Asker::Stream => {}
+            asker.refuse(&mut self.cx.outputs);
         }
     }
 

@@ -40,7 +40,7 @@ impl Slots {
     /// The replica meets the owner of its term, who has committed up to `at`, a frame and the term that stamped it. The replica
     /// keeps its book if that agrees with the owner's, and otherwise starts an empty one behind that frame.
     pub(crate) fn begin_copy(&mut self, number: u16, term: TermId, at: (u64, TermId), base: u64) {
-        let Some(copy) = self.seats.get_mut(&number).and_then(Seat::copy_mut) else { return };
+        let Some(copy) = self.terms.copy_mut(number) else { return };
         (copy.met, copy.base) = (true, base.max(at.0));
         // The book may go on behind that frame, but only in the owner's lineage.
         let goes_on = |book: &Book| book.starts.of(book.n).is_some_and(|last| last.lineage == term.lineage);
@@ -78,7 +78,7 @@ impl Slots {
 
     /// Marks a replica's disk as incomplete behind its prefix of the log. This must precede the append of newer frames.
     fn open_hole(&mut self, number: u16) {
-        if let Some(Seat { term, role: Role::Copies(_), .. }) = self.seats.get(&number) {
+        if let Some(Seat { term, role: Role::Copies(_), .. }) = self.terms.get(number) {
             let prefix = self.cx.disk.prefix(number, term.id.lineage).unwrap_or(0);
             self.cx.disk.mark(number, term.id.lineage, Some(prefix), &mut self.cx.outputs);
         }
@@ -86,7 +86,7 @@ impl Slots {
 
     /// Takes the next step of a replica that is not in sync: queues a request for a page, or has the store confirm the copy.
     pub(crate) fn continue_copy(&mut self, number: u16) {
-        let Some(copy) = self.seats.get_mut(&number).and_then(Seat::copy_mut).filter(|copy| copy.met) else { return };
+        let Some(copy) = self.terms.copy_mut(number).filter(|copy| copy.met) else { return };
         if let (Hole::Closed, false, Some(book)) = (&copy.hole, self.cx.disk.is_complete(number), &copy.book) {
             // The store lost frames that it had.
             copy.fence = book.shown;
@@ -104,7 +104,7 @@ impl Slots {
 
     /// The store's reply to [`Effect::Confirm`].
     pub fn handle_confirmed(&mut self, slot: u16, id: u64, durable: bool) {
-        let copy = self.seats.get_mut(&slot).and_then(Seat::copy_mut);
+        let copy = self.terms.copy_mut(slot);
         if let Some(copy) = copy.filter(|copy| copy.durability == Durability::Requested(id)) {
             copy.durability = if durable { Durability::Confirmed } else { Durability::Unknown };
             if durable {
@@ -119,10 +119,10 @@ impl Slots {
     /// over to a replica that is in sync.
     pub fn handle_store_loss(&mut self) {
         self.cx.disk.lose(&mut self.cx.outputs);
-        let copies = self.seats.iter().filter(|(_, seat)| matches!(seat.role, Role::Copies(_)));
+        let copies = self.terms.iter().filter(|(_, seat)| matches!(seat.role, Role::Copies(_)));
         for number in copies.map(|(number, _)| *number).collect::<Vec<_>>() {
             self.requests.cancel(number);
-            if let Some(copy) = self.seats.get_mut(&number).and_then(Seat::copy_mut)
+            if let Some(copy) = self.terms.copy_mut(number)
                 && let Some(book) = &copy.book
             {
                 // Frames that arrived in the lane may be lost too.
@@ -156,7 +156,7 @@ impl Slots {
 
     /// The page that the slot needs next, and the node that has it.
     fn next_page(&self, number: u16) -> Option<(NodeId, PageRequest)> {
-        let seat = self.seats.get(&number)?;
+        let seat = self.terms.get(number)?;
         let Role::Copies(copy) = &seat.role else {
             let hole = self.offers.get(&number)?.hole.clone();
             return Some((seat.term.triple.owner.node, PageRequest { hole, fence: (0, TermId::default()), since: 0 }));
@@ -171,14 +171,14 @@ impl Slots {
 
     /// The offset after which a replica needs the frames of its source.
     fn backfill_since(&self, number: u16) -> u64 {
-        let Some(seat @ Seat { role: Role::Copies(copy), .. }) = self.seats.get(&number) else { return 0 };
+        let Some(seat @ Seat { role: Role::Copies(copy), .. }) = self.terms.get(number) else { return 0 };
         let by_offset = source_of(seat, copy).is_some_and(|source| self.cx.stores.is_current(source));
         self.cx.disk.prefix(number, seat.term.id.lineage).filter(|_| by_offset).unwrap_or(0)
     }
 
     /// The source of the pages so far is silent or refuses: the backfill starts again with another.
     pub(crate) fn turn_to(&mut self, number: u16, source: Source) {
-        let Some(copy) = self.seats.get_mut(&number).and_then(Seat::copy_mut) else { return };
+        let Some(copy) = self.terms.copy_mut(number) else { return };
         if copy.source != source && copy.hole != Hole::Closed {
             copy.restart();
             self.requests.cancel(number);
@@ -199,7 +199,7 @@ impl Slots {
         } else if let Some(page) = page() {
             self.handle_page(&request, page, now, now_ms);
         } else if body.is_some_and(|body| body[..] == REFUSED)
-            && let Some(copy) = self.seats.get_mut(&number).and_then(Seat::copy_mut)
+            && let Some(copy) = self.terms.copy_mut(number)
         {
             if copy.source == Source::Witness {
                 copy.source = Source::Nobody;
@@ -213,7 +213,7 @@ impl Slots {
 
     fn handle_page(&mut self, request: &Running, page: Page, now: Instant, now_ms: u64) {
         let (number, since) = (request.slot, self.backfill_since(request.slot));
-        let copy = self.seats.get_mut(&number).and_then(Seat::copy_mut);
+        let copy = self.terms.copy_mut(number);
         // The backfill may have started again meanwhile.
         let Some(copy) = copy.filter(|copy| copy.hole == request.hole) else { return };
         let Some(book) = &mut copy.book else { return };

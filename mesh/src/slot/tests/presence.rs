@@ -377,7 +377,7 @@ fn a_room_that_changes_hands_keeps_no_ghost_longer() {
     world.pass(GHOST - Duration::from_secs(2));
     world.drain_of(3, &[0, 1, 3]);
     world.pass(Duration::from_secs(1));
-    let leads = world.nodes[3].slots.slots.get(&room.slot());
+    let leads = world.nodes[3].slots.slots.get(room.slot());
     assert!(matches!(leads, Some(Slot::Follower(_))), "the room was not handed over");
     assert!((0..2).all(|node| world.told(node).is_empty()));
     world.pass(Duration::from_secs(3));

@@ -370,11 +370,12 @@ fn who_took_over_and_gives_way_brings_what_it_inherited_and_has_not_shown_yet() 
         world.perform(from);
         while world.carry((from, to)) {}
     }
-    assert!(matches!(world.nodes[1].slots.slots.get(&room.slot()), Some(Slot::Owner(_))));
+    assert!(matches!(world.nodes[1].slots.slots.get(room.slot()), Some(Slot::Owner(_))));
     let owner = Life { node: NodeId(2), generation: 1 };
     let triple = Triple { owner, replica: Some(Life { node: NodeId(0), ..owner }), witness: None };
     let into = Term::first(TermId { number: 99, lineage: 99 }, triple);
-    world.nodes[1].slots.handle_welcome(room.slot(), owner, (into, Known::default()), now, now_ms);
+    let welcome = crate::wire::triple::Say::Welcome { term: into, known: Known::default() };
+    world.nodes[1].slots.handle_say(owner.node, room.slot(), welcome, now, now_ms);
     world.perform(1);
     let brings = |bytes: &Bytes| match LaneMessage::decode(bytes) {
         Ok(LaneMessage::Frame(frame)) => frame.term == 0 && frame.is_past() && frame.payload == "acked",
@@ -513,7 +514,7 @@ fn a_join_while_the_link_is_broken_waits_for_the_owner() {
 fn who_joins_at_an_owner_that_cannot_show_what_it_inherited_hears_so_in_time() {
     let (mut world, room) = three(0);
     // As after a takeover whose new replica does not answer.
-    let seat = world.nodes[0].slots.seats.get_mut(&room.slot()).unwrap();
+    let seat = world.nodes[0].slots.terms.get_mut(room.slot()).unwrap();
     seat.lead_mut().unwrap().base = u64::MAX;
     let token = world.join(0, &room, Want::Nothing);
     world.pass(Duration::from_secs(6));
@@ -675,7 +676,7 @@ fn nothing_overtakes_a_publish_that_found_the_lane_full() {
 fn a_publish_that_is_held_while_its_owner_gives_way_is_given_up_in_time() {
     let (mut world, room) = three(0);
     // As while it looks through its disk, or brings what it has to another lineage.
-    let seat = world.nodes[0].slots.seats.get_mut(&room.slot()).unwrap();
+    let seat = world.nodes[0].slots.terms.get_mut(room.slot()).unwrap();
     seat.lead_mut().unwrap().recalls = true;
     let token = world.publish(0, &room, "x");
     world.pass(Duration::from_secs(6));
@@ -817,7 +818,7 @@ fn a_settled_answer_comes_behind_what_had_been_shown_and_a_plain_one_need_not() 
             world.join(node, &room, Want::Nothing);
         }
         world.settle();
-        let replica = world.nodes[0].slots.seats[&room.slot()].term.triple.replica.unwrap().node.0;
+        let replica = world.nodes[0].slots.terms.term(room.slot()).unwrap().triple.replica.unwrap().node.0;
         let far = 3 - replica;
         let token = world.publish(0, &room, "x");
         while world.published(0, token).is_none() {

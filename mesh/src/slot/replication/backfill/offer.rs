@@ -43,7 +43,7 @@ impl Slots {
             return;
         }
         let is_prefix =
-            self.seats.get(&number).is_some_and(|seat| self.cx.disk.prefix(number, seat.term.id.lineage).is_some());
+            self.terms.get(number).is_some_and(|seat| self.cx.disk.prefix(number, seat.term.id.lineage).is_some());
         if owner == self.cx.me()
             || self.cx.liveness.is_silent(owner, HEARD, now)
             || (is_prefix && self.may_need(number))
@@ -76,7 +76,7 @@ impl Slots {
 
     /// The owner's reply to whether its replica is in sync.
     pub(super) fn handle_replicated(&mut self, number: u16, body: Option<&Bytes>) {
-        let term = self.seats.get(&number).map(|seat| seat.term);
+        let term = self.terms.term(number);
         let replicated = Seats { term, part: Part::Owner { copied: true } };
         // Otherwise the next tick starts a new offer.
         if self.offers.remove(&number).is_some()
@@ -89,7 +89,7 @@ impl Slots {
 
     /// The owner's answer.
     pub(super) fn handle_offered(&mut self, number: u16, asked: &Hole, page: Option<Page>, now: Instant, now_ms: u64) {
-        let lineage = self.seats.get(&number).map(|seat| seat.term.id.lineage);
+        let lineage = self.terms.get(number).map(|seat| seat.term.id.lineage);
         let Some(offer) = self.offers.get_mut(&number).filter(|offer| offer.hole == *asked) else { return };
         match page {
             Some(Page::Rooms(page)) => {
@@ -116,7 +116,7 @@ impl Slots {
         }
         let (known, places) = (offer.known, std::mem::take(&mut offer.places));
         let base = self.cx.scans.merge_base(number);
-        let Some(into) = self.seats.get(&number).map(|seat| seat.term) else { return };
+        let Some(into) = self.terms.term(number) else { return };
         if let Some(offer) = self.offers.get_mut(&number) {
             offer.brings = Some(Merge::new(into, known, places, base));
         }

@@ -12,7 +12,7 @@ use std::{collections::HashSet, time::Instant};
 
 use crate::slot::{
     Slots,
-    election::{Copy, Hole, Seat, Source},
+    election::{Copy, Hole, Source},
     partition::Merge,
 };
 
@@ -35,7 +35,7 @@ impl Slots {
     pub(super) fn look_at_past(&mut self, number: u16, now: Instant, now_ms: u64) {
         let is_due =
             |copy: &&mut Copy| copy.met && copy.brings.is_none() && matches!(copy.hole, Hole::Disk(0) | Hole::Brought);
-        let copy = self.seats.get_mut(&number).and_then(Seat::copy_mut).filter(is_due);
+        let copy = self.terms.copy_mut(number).filter(is_due);
         let (Some(copy), true) = (copy, self.pasts.contains_key(&number)) else { return };
         let Some(book) = &copy.book else { return };
         if copy.source != Source::Owner {
@@ -52,7 +52,7 @@ impl Slots {
         let places = std::mem::take(&mut copy.places);
         copy.hole = Hole::Brought;
         let base = self.cx.scans.merge_base(number);
-        let Some(seat) = self.seats.get_mut(&number) else { return };
+        let Some(seat) = self.terms.get_mut(number) else { return };
         let term = seat.term;
         if let Some(copy) = seat.copy_mut() {
             copy.brings = Some(Box::new(Merge::new(term, known, places, base)));
@@ -76,7 +76,7 @@ impl Slots {
             self.cx.disk.append(frame, bytes, &mut self.cx.outputs);
         }
         let since = self.backfill_since(number);
-        if let Some(copy) = self.seats.get_mut(&number).and_then(Seat::copy_mut) {
+        if let Some(copy) = self.terms.copy_mut(number) {
             (copy.hole, copy.brings) = (Hole::Disk(since), None);
             self.continue_copy(number);
             self.ask_for_copies();
@@ -88,7 +88,7 @@ impl Slots {
         let Some(held) = self.pasts.get_mut(&number) else { return };
         let bytes: usize = held.iter().map(|frame| frame.payload.len()).sum();
         if (held.len() > HELD_MAX || bytes > HELD_BYTES_MAX)
-            && let Some(copy) = self.seats.get_mut(&number).and_then(Seat::copy_mut)
+            && let Some(copy) = self.terms.copy_mut(number)
             && let Some(book) = &copy.book
         {
             held.clear();

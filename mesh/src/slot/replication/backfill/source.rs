@@ -9,10 +9,11 @@ use bytes::Bytes;
 use super::page::{PageRequest, RoomsPage, encode_disk};
 use crate::{
     slot::{
-        Scanned, Slot, Slots,
+        Scanned, Slots,
         context::Scanner,
         election::{Hole, Seat},
         log::Book,
+        pubsub::Slot,
     },
     wire::triple::TermId,
 };
@@ -24,13 +25,13 @@ impl Slots {
     /// Another node requests a page.
     pub(crate) fn handle_copy_request(&mut self, request: u64, slot: u16, body: &[u8]) {
         let Some(PageRequest { hole, fence, since }) = PageRequest::decode(body) else { return self.refuse(request) };
-        if self.seats.get(&slot).and_then(Seat::lead).is_some_and(|lead| lead.recalls) {
+        if self.terms.lead(slot).is_some_and(|lead| lead.recalls) {
             // The first page lists the publishes that the slot has, and the owner is still reading them from its disk.
             return self.refuse(request);
         }
         if hole != Hole::Starts
             && !self.cx.disk.is_complete(slot)
-            && let Some(lead) = self.seats.get_mut(&slot).and_then(Seat::lead_mut)
+            && let Some(lead) = self.terms.lead_mut(slot)
             && std::mem::replace(&mut lead.refused_replica, true)
         {
             // After the first refusal the replica turned to the witness, which had no copy. This disk is the best there is.
@@ -50,7 +51,7 @@ impl Slots {
 
     /// If this node owns the slot and its store has lost frames of it, what remains counts as the whole log from now on.
     pub(crate) fn accept_store_loss(&mut self, slot: u16) {
-        if let Some(Slot::Owner(book)) = self.slots.get(&slot) {
+        if let Some(book) = self.slots.book(slot) {
             self.cx.disk.mark(slot, book.term.lineage, None, &mut self.cx.outputs);
         }
     }
@@ -59,15 +60,15 @@ impl Slots {
     /// knows that frames up to the fence are committed, so a previous replica commits them here first.
     fn source_book(&mut self, slot: u16, (fence, stamped): (u64, TermId)) -> Option<&Book> {
         self.cx.disk.complete_log(slot)?;
-        if !matches!(self.slots.get(&slot), Some(Slot::Owner(_))) {
+        if !self.slots.is_owned(slot) {
             let agrees = |book: &&Book| book.n >= fence && book.starts.of(fence) == Some(stamped);
-            self.seats.get(&slot).and_then(Seat::kept).filter(agrees)?;
+            self.terms.get(slot).and_then(Seat::kept).filter(agrees)?;
             let now = self.cx.timers.now()?;
             self.note_shown(slot, fence, now, self.cx.timers.now_ms());
         }
-        match self.slots.get(&slot) {
+        match self.slots.get(slot) {
             Some(Slot::Owner(book)) => Some(book),
-            Some(Slot::Follower(_)) | None => self.seats.get(&slot).and_then(Seat::kept),
+            Some(Slot::Follower(_)) | None => self.terms.get(slot).and_then(Seat::kept),
         }
     }
 

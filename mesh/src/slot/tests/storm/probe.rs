@@ -15,7 +15,7 @@ pub(super) fn is_in_tail(slots: &Slots, slot: u16, place: Place) -> bool {
 
 /// The terms that this node leads.
 pub(super) fn led(slots: &Slots) -> impl Iterator<Item = (u16, Term)> {
-    slots.seats.iter().filter(|(_, seat)| seat.lead().is_some()).map(|(slot, seat)| (*slot, seat.term))
+    slots.terms.iter().filter(|(_, seat)| seat.lead().is_some()).map(|(slot, seat)| (*slot, seat.term))
 }
 
 /// A term in a few characters: number, lineage, seats.
@@ -38,7 +38,7 @@ pub(super) struct Copying {
 /// A slot of which this node is the replica and has not everything.
 pub(super) fn copying(slots: &Slots) -> Option<Copying> {
     let at = |life: Life| usize::from(life.node.0);
-    slots.seats.values().find_map(|seat| match &seat.role {
+    slots.terms.iter().map(|(_, seat)| seat).find_map(|seat| match &seat.role {
         Role::Copies(copy) if !copy.whole => {
             let Triple { owner, witness, .. } = seat.term.triple;
             Some(Copying { owner: at(owner), replica: at(slots.cx.me()), witness: witness.map(at), met: copy.met })
@@ -49,7 +49,7 @@ pub(super) fn copying(slots: &Slots) -> Option<Copying> {
 
 /// Whether this node brings the frames of a slot that it leads to the owner of another lineage.
 pub(super) fn brings(slots: &Slots) -> bool {
-    slots.seats.values().any(|seat| seat.lead().is_some_and(|lead| lead.merge.is_some()))
+    slots.terms.iter().map(|(_, seat)| seat).any(|seat| seat.lead().is_some_and(|lead| lead.merge.is_some()))
 }
 
 /// Slots of which this node's disk is not done with though another node leads them.
@@ -64,13 +64,13 @@ pub(super) fn incomplete(slots: &Slots) -> usize {
         Slot::Owner(_) => 0,
         Slot::Follower(follower) => follower.rooms.values().filter(waits).count(),
     };
-    slots.slots.values().map(rooms).sum()
+    slots.slots.iter().map(|(_, slot)| slot).map(rooms).sum()
 }
 
 /// Whether this node stamped the frame in its present term, which has a replica.
 pub(super) fn needs_replica(slots: &Slots, slot: u16, n: u64) -> bool {
-    let term = slots.seats.get(&slot).filter(|seat| seat.lead().is_some()).map(|seat| seat.term);
-    let stamped = match slots.slots.get(&slot) {
+    let term = slots.terms.get(slot).filter(|seat| seat.lead().is_some()).map(|seat| seat.term);
+    let stamped = match slots.slots.get(slot) {
         Some(Slot::Owner(book)) => book.starts.of(n),
         Some(Slot::Follower(_)) | None => None,
     };
@@ -85,7 +85,7 @@ pub(super) fn kept(slots: &Slots, slot: u16) -> Option<bytes::Bytes> {
 
 /// Payloads of all frames in the tails of this node.
 pub(super) fn tailed(slots: &Slots) -> Vec<bytes::Bytes> {
-    let numbers = slots.slots.keys().chain(slots.seats.keys()).copied();
+    let numbers = slots.slots.iter().map(|(slot, _)| *slot).chain(slots.terms.iter().map(|(slot, _)| *slot));
     numbers
         .flat_map(|slot| tails(slots, slot))
         .flat_map(|book| &book.tail)
@@ -94,11 +94,11 @@ pub(super) fn tailed(slots: &Slots) -> Vec<bytes::Bytes> {
 }
 
 fn tails(slots: &Slots, slot: u16) -> impl Iterator<Item = &Book> {
-    let owned = match slots.slots.get(&slot) {
+    let owned = match slots.slots.get(slot) {
         Some(Slot::Owner(book)) => Some(book),
         Some(Slot::Follower(_)) | None => None,
     };
-    let copied = match slots.seats.get(&slot).map(|seat| &seat.role) {
+    let copied = match slots.terms.get(slot).map(|seat| &seat.role) {
         Some(Role::Copies(copy)) => copy.book.as_ref(),
         Some(Role::Leads(_) | Role::Watches(_)) | None => None,
     };

@@ -1,0 +1,246 @@
+//! Votes: a node proposes the next term, a second member votes for it, and the others enter it when they learn of it.
+//!
+//! Invariants: those of [`Seat`]. Every step is one of `mesh/model/src/rules.rs` (`propose`, `vote`, `enter`, `begin`, `fork`).
+
+use std::time::Instant;
+
+use super::{Terms, Transition};
+use crate::{
+    slot::{
+        context::Context,
+        election::term_state::{Lead, Role, Seat},
+        pubsub::OpenSlots,
+    },
+    wire::triple::{Life, Say, Term, TermId, Triple},
+};
+
+/// Lineages that are remembered after this node left them, per slot: each one needs a failure of two nodes.
+const LEFT_MAX: usize = 8;
+
+/// What remains of the term that this node has left for the next one.
+#[derive(Debug)]
+pub(crate) struct Previous {
+    pub(crate) role: Option<Role>,
+    /// The next term follows it directly.
+    pub(crate) follows: bool,
+    /// The term, if its lineage ends here.
+    pub(crate) ended: Option<Term>,
+    /// This node goes from replica to witness under the same owner, and keeps its copy for now.
+    pub(crate) keeps: bool,
+}
+
+impl Terms {
+    /// Asks for the next term with these seats. Who may: see `wanted`.
+    pub(crate) fn ask(&mut self, number: u16, triple: Triple, now: Instant, cx: &mut Context) -> Transition {
+        self.ask_above(number, triple, 0, now, cx)
+    }
+
+    /// The same, for a term above that number.
+    pub(crate) fn ask_above(
+        &mut self,
+        number: u16,
+        triple: Triple,
+        above: u32,
+        now: Instant,
+        cx: &mut Context,
+    ) -> Transition {
+        let Some(seat) = self.get_mut(number).filter(|seat| seat.voted.is_none()) else { return Transition::Stay };
+        let id = TermId { number: above.max(seat.term.id.number) + 1, ..seat.term.id };
+        let next = Term { id, parent: seat.term.id, triple };
+        seat.voted = Some((next, now));
+        if seat.term.triple.quorum() == 1 {
+            return Transition::Enter(next);
+        }
+        self.say_ask(number, cx);
+        Transition::Stay
+    }
+
+    /// Sends this node's proposal to the other members of the current term.
+    pub(crate) fn say_ask(&self, number: u16, cx: &mut Context) {
+        let me = cx.me();
+        let Some((term, Some((next, _)))) = self.get(number).map(|seat| (seat.term, seat.voted)) else { return };
+        for member in term.triple.members().filter(|member| *member != me) {
+            cx.say(number, member, Say::Ask { term, next });
+        }
+    }
+
+    /// Decides on a proposal from a member of the current term, and returns whether it gets this node's vote.
+    pub(crate) fn vote(&mut self, number: u16, from: Life, next: &Term, cx: &mut Context) -> bool {
+        let me = cx.me();
+        let Some(seat) = self.get_mut(number) else { return false };
+        let (term, voted) = (seat.term, seat.voted);
+        if let (true, Some(lead)) = (next.parent == term.id, seat.lead_mut()) {
+            lead.deserted |= term.triple.replica == Some(from) && next.triple.owner != from;
+        }
+        if next.parent != term.id {
+            // It asks in a term that is past, or for the one we are in.
+            cx.say(number, from, Say::Exists(term));
+            return false;
+        }
+        let kept = seat.kept().is_some();
+        let owner = next.triple.owner;
+        // The owner may ask for anything, others to lead themselves, and a replica that who can do it does.
+        let proper = term.triple.owner == from || owner == from || (owner == me && kept);
+        let may = term.triple.has(me) && term.triple.has(from) && from != me && !self.has_left(number, next.id);
+        may && proper && voted.is_none_or(|(voted, _)| voted == *next)
+    }
+
+    /// A term exists. A newer one of our lineage is entered; of another lineage by who has nothing to lose, or whose owner
+    /// went there.
+    pub(crate) fn hear(
+        &mut self,
+        number: u16,
+        from: Life,
+        term: Term,
+        slots: &mut OpenSlots,
+        now: Instant,
+        cx: &mut Context,
+    ) -> Transition {
+        self.note_apart(number, from, &term, now);
+        let known = self.seats.get(&number).is_some_and(|seat| seat.term == term);
+        if known && term.triple.owner == from && !term.triple.has(cx.me()) {
+            // It says so again: it may not know yet that this node came over.
+            cx.say(number, from, Say::Exists(term));
+            return Transition::Stay;
+        }
+        let enters = match self.seats.get(&number) {
+            None => true,
+            Some(seat) if seat.term.id.lineage == term.id.lineage => {
+                if self.foreign.get(&number).is_some_and(|foreign| foreign.triple.owner == from) {
+                    // It came over.
+                    self.foreign.remove(&number);
+                }
+                term.id.number > seat.term.id.number
+            }
+            Some(seat) => {
+                let mine = seat.term;
+                let gone = cx.liveness.is_gone(mine.triple.owner);
+                // What it says it is in now has all that it had.
+                let gave_way = mine.triple.owner == from;
+                let orphaned = gone && mine.triple.replica == Some(from);
+                match seat.role {
+                    Role::Leads(Lead { merge: Some(ref merge), .. }) if merge.is_led_elsewhere(&term) => {
+                        // The merge starts again, from its first frame, with the new owner of that lineage.
+                        self.foreign.insert(number, term);
+                        return Transition::AbortMerge;
+                    }
+                    Role::Leads(_) => {
+                        if let Some(book) = slots.book_mut(number)
+                            && book.is_followed_by(|node| node == from.node)
+                        {
+                            // Its members go on elsewhere with what they were shown here.
+                            book.part();
+                        }
+                        if term.triple.owner == from {
+                            self.foreign.insert(number, term);
+                            return Transition::Stay;
+                        }
+                        if self.foreign.get(&number).is_some_and(|foreign| foreign.triple.owner == from) {
+                            // It leads no more: it went over to what it says now.
+                            self.foreign.remove(&number);
+                        }
+                        // Or it seeks who leads the slot, since its own owner is gone.
+                        cx.say(number, from, Say::Exists(mine));
+                        return Transition::Stay;
+                    }
+                    // Its frames must not be lost: if nobody leads them any more, it does, and brings them over.
+                    Role::Copies(ref copy) => gave_way || (gone && copy.met && copy.book.is_none()),
+                    Role::Watches(Some(_)) if orphaned => return Transition::NewLineage,
+                    Role::Watches(Some(_)) => gave_way,
+                    Role::Watches(None) if gave_way || gone => true,
+                    // Members here may have been shown what the other lineage lacks: they go over when it has that.
+                    Role::Watches(None)
+                        if slots.follower(number).is_some_and(|slot| slot.follows(mine.triple.owner)) =>
+                    {
+                        if term.outranks(&mine) {
+                            self.foreign.insert(number, term);
+                        }
+                        false
+                    }
+                    Role::Watches(None) => term.outranks(&mine),
+                }
+            }
+        };
+        if enters && !self.has_left(number, term.id) { Transition::Enter(term) } else { Transition::Stay }
+    }
+
+    /// Who keeps what another owner stamps would keep nothing for this one; that owner may not have been reached yet.
+    pub(crate) fn note_apart(&mut self, number: u16, from: Life, theirs: &Term, now: Instant) {
+        let Some(seat) = self.get_mut(number) else { return };
+        let is_ours = seat.term.id.lineage == theirs.id.lineage;
+        let Some(lead) = seat.lead_mut() else { return };
+        if is_ours {
+            lead.apart = lead.apart.filter(|(life, _)| *life != from);
+        } else if theirs.triple.has(from) && theirs.triple.owner != from {
+            lead.apart = Some((from, now));
+        }
+    }
+
+    /// Leaves the current term of a slot for `next`. The caller must then [`assume`](Terms::assume) a role in `next`.
+    pub(crate) fn leave(&mut self, number: u16, next: &Term, me: Life) -> Previous {
+        let old = self.seats.remove(&number);
+        let follows = old.as_ref().is_some_and(|seat| seat.term.id == next.parent);
+        let ended = old.as_ref().map(|seat| seat.term).filter(|term| term.id.lineage != next.id.lineage);
+        let sealed = old.as_ref().filter(|_| follows).and_then(Seat::handed_over_since);
+        self.sealed.remove(&number);
+        self.sealed.extend(sealed.map(|since| (number, since)));
+        let copied = old.as_ref().filter(|seat| seat.term.triple.owner == next.triple.owner).map(|seat| &seat.role);
+        let keeps = next.triple.witness == Some(me) && matches!(copied, Some(Role::Copies(_)));
+        self.foreign.remove(&number);
+        if let Some(ended) = ended {
+            self.note_left(number, ended.id);
+        }
+        Previous { role: old.map(|seat| seat.role), follows, ended, keeps }
+    }
+
+    /// Leaves the current term for the first one of a new lineage, whose number is above `saved` and every other known one.
+    /// Returns that term, the members whose quorum it needs before it takes publishes, and the role that this node had.
+    pub(crate) fn fork(
+        &mut self,
+        number: u16,
+        saved: Option<u32>,
+        wanted: Triple,
+        cx: &Context,
+    ) -> (Term, Option<Triple>, Option<Role>) {
+        let before = self.seats.remove(&number);
+        if let Some(seat) = &before {
+            self.note_left(number, seat.term.id);
+        }
+        let foreign = self.foreign.get(&number).map(|term| term.id.number);
+
+        let above = before.as_ref().map(|seat| seat.term.id.number).max(foreign).max(saved).unwrap_or(0);
+        let id = TermId { number: above + 1, lineage: self.mint_lineage() };
+        // Where others are in another lineage, this one has to give way or be joined, and asks nobody for copies meanwhile.
+        let alone = Triple { owner: cx.me(), replica: None, witness: None };
+        let apart = before.as_ref().and_then(|seat| seat.lead()?.apart);
+        let is_one_of_two = foreign.is_some() || apart.is_some();
+        let term = Term::first(id, if is_one_of_two { alone } else { wanted });
+        let still = before.as_ref().and_then(|seat| seat.lead()?.unasked);
+        let unasked = still.unwrap_or_else(|| before.as_ref().map_or(term.triple, |seat| seat.term.triple));
+        let unasked = Some(unasked).filter(|_| cx.config.limits.needs_quorum);
+        (term, unasked, before.map(|seat| seat.role))
+    }
+
+    /// The next owner has accepted this node as its replica. If this node handed the slot over, records how long it was frozen.
+    pub(crate) fn end_handover(&mut self, number: u16, now: Instant, cx: &mut Context) {
+        if let Some(since) = self.sealed.remove(&number) {
+            cx.stats.freezes.push(now.saturating_duration_since(since));
+        }
+    }
+
+    /// This node was in that term, or in a later one of the same lineage, and went over to another: it never goes back, or
+    /// it would vote twice.
+    pub(crate) fn has_left(&self, number: u16, id: TermId) -> bool {
+        let left = self.left.get(&number).into_iter().flatten();
+        left.into_iter().any(|left| left.lineage == id.lineage && id.number <= left.number)
+    }
+
+    pub(crate) fn note_left(&mut self, number: u16, id: TermId) {
+        let left = self.left.entry(number).or_default();
+        left.retain(|other| other.lineage != id.lineage);
+        left.push_back(id);
+        if left.len() > LEFT_MAX {
+            left.pop_front();
+        }
+    }
+}
