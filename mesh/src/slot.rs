@@ -53,7 +53,7 @@ use presence::Presence;
 pub(crate) use presence::assert_one_form;
 pub use presence::{Change, Member, Roster};
 pub use pubsub::News;
-use pubsub::{Desk, Follower, OpenSlots, Slot, count_from};
+use pubsub::{Follower, Occupancy, OpenSlots, Slot, count_from};
 use read::{Asker, Reading};
 #[cfg(fuzzing)]
 pub(crate) use replication::assert_one_page;
@@ -82,9 +82,8 @@ pub struct Slots {
     unheard: Vec<(RoomKey, Asker)>,
     presence: Presence,
     next_oseq: u64,
-    /// News, where somebody wants to hear them.
-    desk: Option<Desk>,
     terms: Terms,
+    occupancy: Occupancy,
 }
 
 impl Slots {
@@ -93,6 +92,7 @@ impl Slots {
         let next_oseq = count_from(config.generation);
 
         Slots {
+            occupancy: Occupancy::default(),
             terms: Terms::new(config.seed),
             presence: Presence::new(config.node, config.limits.ghost),
             expected_peers: 0,
@@ -106,7 +106,6 @@ impl Slots {
             readings: HashMap::new(),
             unheard: Vec::new(),
             next_oseq,
-            desk: None,
             cx: Context::new(config),
         }
     }
@@ -162,7 +161,7 @@ impl Slots {
 
     /// Rooms this shard asked other owners for.
     pub fn followed_rooms(&self) -> usize {
-        self.slots.followers().map(|(_, follower)| follower.rooms.len()).sum()
+        self.slots.followers().map(|(_, follower)| follower.rooms().len()).sum()
     }
 
     /// What a node without a mesh saves of each slot at a graceful shutdown; slots that were never opened keep their state. A
@@ -204,7 +203,7 @@ impl Slots {
                 self.slots.insert(number, Slot::Owner(book));
             } else {
                 let owner = self.owner_of(number);
-                self.slots.insert(number, Slot::Follower(Follower::new(owner)));
+                self.slots.insert(number, Slot::Follower(Follower::new(number, owner)));
                 self.open_or_follow(number);
             }
         }

@@ -7,13 +7,12 @@ use std::time::{Duration, Instant};
 
 use super::{
     Ask, Slots,
-    context::{Context, Due, lane_of},
+    context::{Context, lane_of},
     log::{Book, Waiter},
-    pubsub::{Followed, Follower, Queue, Slot, Stream},
+    pubsub::{Follower, Leftovers, Slot},
 };
 use crate::{
     NodeId, View,
-    room::RoomKey,
     wire::{
         message::{FLAG_AGAIN, Frame},
         triple::{Life, Say, Term, TermId},
@@ -54,10 +53,7 @@ impl Slots {
             }
         }
         self.cx.pace.forget_overflows(node);
-        let numbers: Vec<u16> = self.slots.followers().map(|(number, _)| number).collect();
-        for number in numbers {
-            self.approach(number, node, now);
-        }
+        self.slots.resubscribe(node, |_| true, &self.terms, now, &mut self.cx);
         self.say_presence_again(node, now, now_ms);
     }
 
@@ -67,107 +63,41 @@ impl Slots {
         self.cx.stores.forget_peer(node);
         self.dormant.forget_node(node);
         self.cx.pace.forget_overflows(node);
-        for (number, slot) in self.slots.iter_mut() {
-            match slot {
-                Slot::Owner(owner) => {
-                    owner.drop_node(node);
-                    self.cx.outputs.schedule(Due::Leases, *number);
-                }
-                Slot::Follower(follower) if follower.owner == Some(node) => {
-                    for room in follower.rooms.values_mut() {
-                        room.stream = Stream::Asking { asked_at: None, whole: false };
-                    }
-                }
-                Slot::Follower(_) => {}
-            }
-        }
-        let waiting: Vec<u16> = self.slots.iter().filter(|(_, slot)| is_waiting(slot)).map(|(n, _)| *n).collect();
-        for number in waiting {
-            self.attend(number, now);
-        }
+        self.slots.handle_link_down(node, now, &mut self.cx);
         self.lose_presence(node, now, now_ms);
     }
 
     /// A frame for `node` was dropped because this lane to it is full. What it owns of the lane's slots gets our publishes
     /// again, in order, with the next retry; what it follows of them it is told to ask for anew.
     pub fn handle_send_failed(&mut self, node: NodeId, lane: u8, now: Instant) {
-        let mut waiting = Vec::new();
-        for (number, slot) in self.slots.iter_mut().filter(|(number, _)| lane_of(**number) == lane) {
-            match slot {
-                Slot::Owner(owner) => {
-                    owner.drop_node(node);
-                    self.cx.outputs.schedule(Due::Leases, *number);
-                }
-                Slot::Follower(follower) if follower.owner == Some(node) && follower.is_waiting() => {
-                    waiting.push(*number);
-                }
-                Slot::Follower(_) => {}
-            }
-        }
-        for number in waiting {
-            self.say_again(node, number, now);
-        }
+        self.slots.handle_overflow(node, lane, now, &mut self.cx);
         self.terms.replicate_again(node, lane);
         self.lose_presence_words(node, lane, now);
         self.cx.pace.note_overflow(node, lane);
         self.cx.timers.sweep_soon(now);
     }
 
-    /// The slot's owner did not take, or not get, what it was sent: all of it goes out again, in order, with the next retry.
-    pub(crate) fn say_again(&mut self, owner: NodeId, number: u16, now: Instant) {
-        if let Some(follower) = self.slots.follower_mut(number)
-            && follower.owner == Some(owner)
-        {
-            follower.again = true;
-            self.attend(number, now);
-        }
-    }
-
     /// The owner dropped frames for us: say our interest in the rooms of that shard and lane again.
     pub(crate) fn handle_resync(&mut self, from: NodeId, (shard, of): (u8, u8), lane: u8, now: Instant, now_ms: u64) {
         let of = u16::from(of.max(1));
-        let meant = |number: &u16| number % of == u16::from(shard) && lane_of(*number) == lane;
-        let numbers: Vec<u16> = self.slots.followers().map(|(number, _)| number).filter(meant).collect();
-        for number in numbers {
-            self.approach(number, from, now);
-        }
-        self.resync_presence(from, |number| meant(&number), now, now_ms);
-    }
-
-    /// Says again to `node` all that this slot wants of it, if it is the slot's owner.
-    pub(crate) fn approach(&mut self, number: u16, node: NodeId, now: Instant) {
-        let Some(follower) = self.slots.follower_mut(number) else { return };
-        if follower.owner != Some(node) {
-            return;
-        }
-        follower.again = false;
-        if self.cx.liveness.is_linked(node) {
-            follower.leases.clear();
-        }
-        let mut rooms: Vec<RoomKey> = Vec::with_capacity(follower.rooms.len());
-        for (key, room) in &mut follower.rooms {
-            room.stream = Stream::Asking { asked_at: None, whole: false };
-            rooms.push(key.clone());
-        }
-        for room in rooms {
-            self.announce(number, &room, now);
-        }
-        self.resend(number, true, now);
-        self.attend(number, now);
+        let meant = |number: u16| number % of == u16::from(shard) && lane_of(number) == lane;
+        self.slots.resubscribe(from, meant, &self.terms, now, &mut self.cx);
+        self.resync_presence(from, meant, now, now_ms);
     }
 
     /// A slot that is led elsewhere: follow who leads it now.
     pub(crate) fn reassign(&mut self, number: u16, now: Instant) {
         let owner = self.owner_of(number);
-        match self.slots.get_mut(number) {
-            Some(Slot::Follower(follower)) if follower.owner != owner => follower.owner = owner,
-            Some(Slot::Follower(_) | Slot::Owner(_)) | None => return,
+        let Some(follower) = self.slots.follower_mut(number) else { return };
+        if !follower.set_owner(owner) {
+            return;
         }
-        let readings = self.take_readings(number);
+
         if let Some(owner) = owner {
             self.terms.seek(number, owner, &mut self.cx);
-            self.approach(number, owner, now);
+            follower.approach(owner, self.terms.lineage_of(number), now, &mut self.cx);
         }
+        let readings = self.take_readings(number);
         let now_ms = self.cx.timers.now_ms();
         for (room, asker) in readings {
             self.read_again(&room, asker, now, now_ms);
@@ -178,16 +108,7 @@ impl Slots {
     /// Its seat is one that leads no more. What was held is given back.
     pub(crate) fn step_down(&mut self, number: u16, lead: Lead, now: Instant, now_ms: u64) -> Option<Book> {
         let Some(Slot::Owner(mut book)) = self.slots.remove(number) else { return None };
-        let mut follower = Follower::new(None);
-        for (key, room) in book.rooms.iter_mut().filter(|(_, room)| !room.shards.is_empty()) {
-            let mut followed = Followed::new();
-            followed.shards = std::mem::take(&mut room.shards);
-            followed.lineage = Some(book.term.lineage);
-            followed.last = room.last.max(room.delivered);
-            follower.rooms.insert(key.clone(), followed);
-        }
-        book.rooms.values_mut().for_each(|room| room.nodes.clear());
-        book.leases.clear();
+        let follower = Follower::from_owner(number, &mut book);
         self.slots.insert(number, Slot::Follower(follower));
         let here = |waiter: &Waiter| match waiter {
             Waiter::Here(ask, _) => Some(*ask),
@@ -215,50 +136,26 @@ impl Slots {
             Some(Slot::Follower(follower)) => Some(follower),
             Some(Slot::Owner(_)) | None => None,
         };
-        let led =
-            follower.as_ref().and_then(|follower| follower.owner).is_some_and(|owner| owner != self.cx.config.node);
+        let led = follower.as_ref().and_then(Follower::owner).is_some_and(|owner| owner != self.cx.config.node);
         if led || begins.is_none() {
             self.presence.take(number, now);
         }
         let readings = self.take_readings(number);
         book.inherit(now);
-        let mut missed = Vec::new();
-        let (mut lost, mut joins) = (Vec::new(), Vec::new());
-        let mut unanswered = Queue::default();
-        if let Some(mut follower) = follower {
-            unanswered = std::mem::take(&mut follower.unanswered);
-            let lineage = book.term.lineage;
-            for (key, followed) in follower.rooms {
-                let room = book.room(&key);
-                room.shards = followed.shards;
-                joins.extend(followed.joins.into_iter().map(|join| (key.clone(), join)));
-                let Some(known) = followed.lineage else { continue };
-                // Members may have had frames that are still in the tail here.
-                room.delivered = if known == lineage { followed.last } else { room.last };
-                if begins.is_some() {
-                    // Nothing of the tail is given to anybody as something new.
-                    room.delivered = room.last;
-                    lost.push(key);
-                } else if known == lineage && (followed.last >= room.last || room.log.covers(followed.last)) {
-                    let frames = room.log.range(followed.last, u64::MAX);
-                    missed.extend(frames.cloned().map(|frame| (followed.shards, frame)));
-                } else {
-                    room.delivered = room.delivered.max(room.last);
-                    lost.push(key);
-                }
-            }
-        }
+        let Leftovers { missed, lost, unanswered, joins } =
+            follower.map(|follower| follower.into_owner(&mut book, begins.is_some())).unwrap_or_default();
         if let Some(id) = begins {
             book.restamp(id, now);
         }
-        self.slots.insert(number, Slot::Owner(book));
-        self.compare_occupied(number);
+
+        self.occupancy.compare(number, &book);
         for (shards, frame) in missed {
             self.cx.outputs.deliver(shards, &frame);
         }
         for room in lost {
-            self.gap(&room);
+            self.cx.outputs.gap(&book, &room);
         }
+        self.slots.insert(number, Slot::Owner(book));
         for (frame, ask) in unanswered.into_publishes() {
             self.publish_frame(frame, ask, false, now, now_ms);
         }
@@ -382,7 +279,7 @@ impl Slots {
             && let Some(follower) = self.slots.follower_mut(number)
         {
             // The owner may be the same node, and may have been another meanwhile: it is asked anew all the same.
-            follower.owner = None;
+            follower.set_owner(None);
         }
         self.reassign(number, now);
         self.terms.note_owner_changed();
@@ -417,13 +314,6 @@ impl Slots {
 /// A publish as it was before somebody stamped it.
 fn unstamped(frame: &Frame) -> Frame {
     Frame { lineage: 0, term: 0, n: 0, prev: 0, flags: frame.flags | FLAG_AGAIN, ..frame.clone() }
-}
-
-fn is_waiting(slot: &Slot) -> bool {
-    match slot {
-        Slot::Owner(_) => false,
-        Slot::Follower(follower) => follower.is_waiting(),
-    }
 }
 
 /// A copy lacks nothing before its end.

@@ -20,7 +20,7 @@ pub(crate) use merged::{MERGED, brought};
 pub use resume::Resume;
 pub(crate) use room_log::{RoomLog, from_memory};
 pub(crate) use shards::Shards;
-pub(crate) use slot_log::{Book, BookRoom, Granted, Nodes, Rules, Verdict, Waiter};
+pub(crate) use slot_log::{Book, BookRoom, Nodes, Rules, Verdict, Waiter};
 pub(crate) use term_starts::Starts;
 
 /// Who waits for an answer: a shard of this node, and its own name for the question.

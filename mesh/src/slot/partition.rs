@@ -57,7 +57,7 @@ impl Slots {
                 owned.restamp(id, now);
                 let mut rooms: Vec<_> = owned.rooms.keys().cloned().collect();
                 rooms.sort_unstable();
-                rooms.iter().for_each(|room| self.gap(room));
+                rooms.iter().for_each(|room| self.cx.outputs.gap(owned, room));
             }
             Some(Slot::Follower(_)) | None => {
                 if book.is_none() {
@@ -95,7 +95,7 @@ impl Slots {
     /// What members here were shown by an owner that is gone.
     fn find_shown(&mut self, number: u16) {
         let Some(follower) = self.slots.follower(number) else { return };
-        let rooms = follower.rooms.values();
+        let rooms = follower.rooms().values();
         let mut shown: Vec<Arc<Frame>> = rooms.flat_map(|room| room.log.range(0, u64::MAX).cloned()).collect();
         shown.sort_unstable_by_key(|frame| frame.n);
         if let Some(lead) = self.terms.lead_mut(number)

@@ -1,7 +1,6 @@
 //! Publishing to a room and subscribing to it.
 
 mod digest;
-mod gaps;
 mod occupancy;
 mod open_slots;
 mod publish;
@@ -10,10 +9,12 @@ mod subscription;
 mod unacked;
 mod volatile;
 
-pub(crate) use occupancy::Desk;
 pub use occupancy::News;
+pub(crate) use occupancy::Occupancy;
 pub(crate) use open_slots::{OpenSlots, Slot};
 pub(crate) use publish::count_from;
-pub(crate) use subscriber::{Followed, Follower, Stream};
+#[cfg(test)]
+pub(crate) use subscriber::Followed;
+pub(crate) use subscriber::{Follower, Leftovers, Stream, Subscribed};
 pub(crate) use unacked::Queue;
-pub(crate) use volatile::expire_leases;
+pub(crate) use volatile::say_leases;

@@ -10,11 +10,12 @@ use bytes::Bytes;
 
 use super::{
     Answer, Ask, Found, Output, Slots, Want,
-    context::{Due, Outputs},
-    log::{Book, Range, Reply, RoomFacts, RoomLog, Shards, UNREACHABLE, assemble, from_memory},
-    pubsub::{Followed, Slot},
+    context::Outputs,
+    log::{Book, Range, Reply, RoomFacts, UNREACHABLE, assemble, from_memory},
+    pubsub::{Slot, Subscribed},
 };
 use crate::{
+    NodeId,
     room::RoomKey,
     wire::{message::Frame, request::Request},
 };
@@ -131,13 +132,9 @@ impl Slots {
 
     pub(crate) fn join(&mut self, room: &RoomKey, join: PendingJoin, now: Instant, now_ms: u64) {
         let number = room.slot();
-        if let Slot::Follower(follower) = self.slot(number) {
-            let followed = follower.rooms.entry(room.clone()).or_insert_with(Followed::new);
-            followed.linger_until = None;
-            let minds = !join.checked && join.minds_what_comes(followed.lineage, followed.last);
-            if minds || !followed.is_whole() {
-                return self.wait_for_owner(room, join, now);
-            }
+        self.slot(number);
+        if self.slots.follower_mut(number).is_some_and(|follower| !follower.admit(room, join, now, &mut self.cx)) {
+            return;
         }
         if !self.owner(number).is_some_and(|mut owner| owner.defer(|| Early::Asked(room.clone(), Asker::Join(join)))) {
             self.ask_room(room, Asker::Join(join), join.want, now_ms);
@@ -146,26 +143,7 @@ impl Slots {
 
     /// The last member on `shard` left `room`.
     pub fn handle_leave(&mut self, room: &RoomKey, shard: u8, now: Instant) {
-        let linger_until = now + self.cx.config.limits.linger;
-        let number = room.slot();
-        match self.slots.get_mut(number) {
-            Some(Slot::Owner(owner)) => {
-                if let Some(room) = owner.rooms.get_mut(room) {
-                    room.shards.remove(shard);
-                    self.cx.outputs.schedule(Due::Leases, number);
-                }
-            }
-            Some(Slot::Follower(follower)) => {
-                if let Some(room) = follower.rooms.get_mut(room) {
-                    room.shards.remove(shard);
-                    if room.shards.is_empty() {
-                        room.linger_until = Some(linger_until);
-                        self.attend(number, now);
-                    }
-                }
-            }
-            None => {}
-        }
+        self.slots.remove_member_shard(room, shard, now, &mut self.cx);
     }
 
     /// Somebody on `ask.shard` reads `room`. Answered by `Answer::History`.
@@ -251,7 +229,11 @@ impl Slots {
         let Some(reading) = self.readings.remove(&read) else { return self.handle_fetched_presence(read, body) };
         let Some(Ok(Reply::Found(facts, found))) = body.map(Reply::decode) else { return self.fail(&reading) };
         match reading.asker {
-            Asker::Stream => self.handle_filled(&reading.room, read, facts, found),
+            Asker::Stream => {
+                if let Some(follower) = self.slots.follower_mut(reading.room.slot()) {
+                    follower.handle_filled(&reading.room, read, facts, found, &mut self.cx);
+                }
+            }
             Asker::Join(_) | Asker::Page(..) | Asker::Peer(_) => self.handle_found(reading, facts, found, now_ms),
         }
     }
@@ -260,8 +242,9 @@ impl Slots {
     fn ask_room(&mut self, room: &RoomKey, asker: Asker, want: Want, now_ms: u64) {
         let range = want.range(self.cx.config.limits.open_to(want, room), now_ms);
         let mut facts = None;
-        let owner_says = matches!(asker, Asker::Page(..)) && self.reachable(room.slot()).is_some();
-        if let Some((known, log)) = self.known(room) {
+        let owner_says =
+            matches!(asker, Asker::Page(..)) && self.slots.reachable_owner(room.slot(), &self.cx).is_some();
+        if let Some((known, log)) = self.slots.known(room) {
             // Who was acked elsewhere a moment ago must find his message: only the owner surely has it (`semantics.md` 2).
             if !owner_says && let Some(found) = from_memory(log, range.within(known)) {
                 return self.finish(room, asker, known, found, now_ms);
@@ -290,8 +273,7 @@ impl Slots {
                 Output::Read { read, room, after, upto, count, newest, size }
             }
             Some(Slot::Follower(follower)) => {
-                let owner = follower.owner.filter(|owner| self.cx.liveness.is_linked(*owner));
-                let Some(from) = owner else { return self.fail(&reading) };
+                let Some(from) = follower.reachable(&self.cx) else { return self.fail(&reading) };
                 let request =
                     Request::History { room: room.as_bytes(), after, upto, of, count, newest, size, oldest_ms };
                 Output::Fetch { read, from, request: request.encode() }
@@ -331,7 +313,7 @@ impl Slots {
             // The stream broke meanwhile: the join starts again when the owner has answered.
             return followed.joins.push(join);
         }
-        let Some((facts, log)) = self.known(&reading.room) else { return self.fail(&reading) };
+        let Some((facts, log)) = self.slots.known(&reading.room) else { return self.fail(&reading) };
         if asked.lineage != facts.lineage {
             // What was read belongs to a past that does not lead here.
             return self.ask_room(&reading.room, reading.asker, join.want, now_ms);
@@ -371,7 +353,7 @@ impl Slots {
             Asker::Join(PendingJoin { ask, present, .. }) => {
                 self.cx.outputs.tell_gap(room);
                 history.members = present.then(|| self.presence.roster(room).members);
-                self.add_member_shard(room, ask.shard);
+                self.slots.add_member_shard(room, ask.shard, &mut self.cx);
                 self.cx.outputs.answer(ask, Answer::Joined(Ok(history)));
             }
             Asker::Page(page) => self.cx.outputs.answer(page.ask, Answer::History(Ok(history))),
@@ -379,38 +361,26 @@ impl Slots {
         }
     }
 
-    /// Facts and memory of a room that is owned, or followed without a gap right now.
-    fn known(&self, room: &RoomKey) -> Option<(RoomFacts, &RoomLog)> {
-        static EMPTY: RoomLog = RoomLog::new();
-        match self.slots.get(room.slot())? {
-            Slot::Owner(owner) => Some((owner.facts(room), owner.rooms.get(room).map_or(&EMPTY, |room| &room.log))),
-            Slot::Follower(follower) => {
-                let room = follower.rooms.get(room).filter(|room| room.is_whole())?;
-                Some((room.facts(), &room.log))
-            }
-        }
-    }
-
-    fn add_member_shard(&mut self, room: &RoomKey, shard: u8) {
-        let shards: Option<&mut Shards> = match self.slots.get_mut(room.slot()) {
-            Some(Slot::Owner(owner)) => {
-                self.cx.outputs.schedule(Due::Leases, room.slot());
-                Some(&mut owner.room(room).shards)
-            }
-            Some(Slot::Follower(follower)) => follower.rooms.get_mut(room).map(|room| {
-                room.linger_until = None;
-                &mut room.shards
-            }),
-            None => None,
-        };
-        if let Some(shards) = shards {
-            shards.insert(shard);
-        }
-    }
-
     fn dispatch(&mut self, reading: Reading) {
         let read = self.cx.outputs.next_id();
         self.dispatch_as(read, reading);
+    }
+
+    /// The owner has acknowledged a subscription: serves the joins that waited, or fetches what is missing first.
+    pub(crate) fn handle_interest_ack(
+        &mut self,
+        from: NodeId,
+        room: &RoomKey,
+        facts: RoomFacts,
+        now: Instant,
+        now_ms: u64,
+    ) {
+        let Some(follower) = self.slots.follower_mut(room.slot()) else { return };
+        match follower.handle_interest_ack(from, room, facts, &mut self.cx) {
+            Some(Subscribed::Open(joins)) => joins.into_iter().for_each(|join| self.join(room, join, now, now_ms)),
+            Some(Subscribed::Missing(read, range)) => self.fetch_missing(read, room, range),
+            None => {}
+        }
     }
 }
 

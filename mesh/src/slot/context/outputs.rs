@@ -15,7 +15,10 @@ use bytes::Bytes;
 use crate::{
     NodeId,
     room::RoomKey,
-    slot::{Answer, Ask, Effect, Output, Stamp, log::Shards},
+    slot::{
+        Answer, Ask, Effect, Output, Stamp,
+        log::{Book, Shards},
+    },
     wire::message::Frame,
 };
 
@@ -150,5 +153,13 @@ impl Outputs {
         for (room, (shards, stamp)) in std::mem::take(&mut self.gaps) {
             self.gap_at(&room, shards, stamp);
         }
+    }
+
+    /// Tells the members of `room` on this node that continuity was lost. The room of a whole namespace (it has no name)
+    /// carries only volatile frames: it has no continuity to lose.
+    pub(crate) fn gap(&mut self, book: &Book, room: &RoomKey) {
+        let facts = book.facts(room);
+        let shards = book.rooms.get(room).map(|room| room.shards).unwrap_or_default();
+        self.gap_at(room, shards, Stamp { lineage: facts.lineage, n: facts.head });
     }
 }

@@ -145,10 +145,10 @@ impl Slots {
     pub fn look_at_lanes(&mut self, queued: impl Fn(NodeId, u8) -> usize, now: Instant, now_ms: u64) {
         for (number, served) in self.cx.pace.begin_round(queued, now) {
             let outputs = self.cx.outputs.len();
-            match self.slots.get(number) {
+            match self.slots.get_mut(number) {
                 Some(Slot::Owner(_)) => self.flush(number, now_ms),
-                Some(Slot::Follower(follower)) if !follower.again => self.resend(number, false, now),
-                Some(Slot::Follower(_)) | None => {}
+                Some(Slot::Follower(follower)) => follower.resume(self.terms.lineage_of(number), now, &mut self.cx),
+                None => {}
             }
             if self.cx.outputs.len() == outputs {
                 self.cx.pace.keep_turn(number, served);

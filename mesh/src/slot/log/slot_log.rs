@@ -40,7 +40,8 @@ mod room;
 mod subscribers;
 mod successor;
 
-pub(crate) use leases::{Granted, Nodes};
+use leases::Granted;
+pub(crate) use leases::Nodes;
 pub(crate) use room::BookRoom;
 
 /// Bytes and frames that may wait for the replica in one slot; beyond them publishes are refused as `overloaded`.

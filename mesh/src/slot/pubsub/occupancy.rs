@@ -9,8 +9,10 @@
 
 use std::collections::{BTreeMap, HashSet};
 
-use super::open_slots::Slot;
-use crate::{room::RoomKey, slot::Slots};
+use crate::{
+    room::RoomKey,
+    slot::{Slots, log::Book},
+};
 
 /// A change of a room.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -23,7 +25,9 @@ pub enum News {
 
 /// What was told, by slot, and what is to be told.
 #[derive(Debug, Default)]
-pub(crate) struct Desk {
+pub(crate) struct Occupancy {
+    /// Without a listener, nothing is tracked.
+    enabled: bool,
     occupied: BTreeMap<u16, HashSet<RoomKey>>,
     news: Vec<News>,
 }
@@ -31,33 +35,47 @@ pub(crate) struct Desk {
 impl Slots {
     /// From now on news are kept for `take_news`.
     pub fn keep_news(&mut self) {
-        self.desk = Some(Desk::default());
+        self.occupancy = Occupancy::enabled();
     }
 
     /// What is new since the last call.
     pub fn take_news(&mut self) -> Vec<News> {
-        self.desk.as_mut().map(|desk| std::mem::take(&mut desk.news)).unwrap_or_default()
+        self.occupancy.take_news()
+    }
+}
+
+impl Occupancy {
+    /// Tracks the rooms from now on.
+    pub(crate) fn enabled() -> Occupancy {
+        Occupancy { enabled: true, ..Occupancy::default() }
+    }
+
+    /// Takes the changes since the last call.
+    pub(crate) fn take_news(&mut self) -> Vec<News> {
+        std::mem::take(&mut self.news)
     }
 
     /// Compares a slot, in which interest has changed, with what was told.
-    pub(crate) fn compare_occupied(&mut self, number: u16) {
-        let (Some(desk), Some(Slot::Owner(book))) = (&mut self.desk, self.slots.get(number)) else { return };
-        let told = desk.occupied.entry(number).or_default();
+    pub(crate) fn compare(&mut self, number: u16, book: &Book) {
+        if !self.enabled {
+            return;
+        }
+        let told = self.occupied.entry(number).or_default();
         let is_occupied = |room: &RoomKey| book.rooms.get(room).is_some_and(|room| room.is_occupied());
         for room in book.rooms.keys().filter(|room| is_occupied(room)) {
             if told.insert(room.clone()) {
-                desk.news.push(News::Occupied(room.clone()));
+                self.news.push(News::Occupied(room.clone()));
             }
         }
         told.retain(|room| {
             let stays = is_occupied(room);
             if !stays {
-                desk.news.push(News::Vacated(room.clone()));
+                self.news.push(News::Vacated(room.clone()));
             }
             stays
         });
         if told.is_empty() {
-            desk.occupied.remove(&number);
+            self.occupied.remove(&number);
         }
     }
 }

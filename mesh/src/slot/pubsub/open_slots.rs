@@ -2,10 +2,23 @@
 //!
 //! Invariant: a slot in which this node has the owner's role is open as [`Slot::Owner`].
 
-use std::collections::BTreeMap;
+use std::{collections::BTreeMap, time::Instant};
 
-use super::subscriber::{Followed, Follower};
-use crate::{room::RoomKey, slot::log::Book};
+use super::{
+    digest::send_digest,
+    subscriber::{Followed, Follower},
+};
+use crate::{
+    NodeId,
+    room::RoomKey,
+    slot::{
+        Stamp,
+        context::{Context, Due, Sweep, lane_of},
+        election::Terms,
+        log::{Book, RoomFacts, RoomLog, Shards},
+    },
+    wire::message::{Control, Refusal},
+};
 
 /// An open slot.
 #[derive(Debug)]
@@ -30,7 +43,7 @@ impl OpenSlots {
 
     /// The slot; one that is not open yet opens without a known owner.
     pub(crate) fn entry(&mut self, number: u16) -> &mut Slot {
-        self.0.entry(number).or_insert_with(|| Slot::Follower(Follower::new(None)))
+        self.0.entry(number).or_insert_with(|| Slot::Follower(Follower::new(number, None)))
     }
 
     pub(crate) fn insert(&mut self, number: u16, slot: Slot) {
@@ -43,10 +56,6 @@ impl OpenSlots {
 
     pub(crate) fn iter(&self) -> impl Iterator<Item = (&u16, &Slot)> {
         self.0.iter()
-    }
-
-    pub(crate) fn iter_mut(&mut self) -> impl Iterator<Item = (&u16, &mut Slot)> {
-        self.0.iter_mut()
     }
 
     pub(crate) fn is_owned(&self, number: u16) -> bool {
@@ -101,6 +110,154 @@ impl OpenSlots {
 
     /// The subscription to a room.
     pub(crate) fn followed(&mut self, room: &RoomKey) -> Option<&mut Followed> {
-        self.follower_mut(room.slot())?.rooms.get_mut(room)
+        self.follower_mut(room.slot())?.room_mut(room)
+    }
+
+    /// The owner of a slot, if that is another node and its link is up.
+    pub(crate) fn reachable_owner(&self, number: u16, cx: &Context) -> Option<NodeId> {
+        self.follower(number)?.reachable(cx)
+    }
+
+    /// Facts and memory of a room that is owned, or followed without a gap right now.
+    pub(crate) fn known(&self, room: &RoomKey) -> Option<(RoomFacts, &RoomLog)> {
+        static EMPTY: RoomLog = RoomLog::new();
+        match self.get(room.slot())? {
+            Slot::Owner(owner) => Some((owner.facts(room), owner.rooms.get(room).map_or(&EMPTY, |room| &room.log))),
+            Slot::Follower(follower) => {
+                let room = follower.rooms().get(room).filter(|room| room.is_whole())?;
+                Some((room.facts(), &room.log))
+            }
+        }
+    }
+
+    /// From now on, the frames of `room` are delivered to `shard`.
+    pub(crate) fn add_member_shard(&mut self, room: &RoomKey, shard: u8, cx: &mut Context) {
+        let shards: Option<&mut Shards> = match self.get_mut(room.slot()) {
+            Some(Slot::Owner(owner)) => {
+                cx.outputs.schedule(Due::Leases, room.slot());
+                Some(&mut owner.room(room).shards)
+            }
+            Some(Slot::Follower(follower)) => follower.room_mut(room).map(|room| {
+                room.linger_until = None;
+                &mut room.shards
+            }),
+            None => None,
+        };
+        if let Some(shards) = shards {
+            shards.insert(shard);
+        }
+    }
+
+    /// The last member on `shard` left `room`.
+    pub(crate) fn remove_member_shard(&mut self, room: &RoomKey, shard: u8, now: Instant, cx: &mut Context) {
+        match self.get_mut(room.slot()) {
+            Some(Slot::Owner(book)) => {
+                if let Some(owned) = book.rooms.get_mut(room) {
+                    owned.shards.remove(shard);
+                    cx.outputs.schedule(Due::Leases, room.slot());
+                }
+            }
+            Some(Slot::Follower(follower)) => follower.leave(room, shard, now, cx),
+            None => {}
+        }
+    }
+
+    /// Subscribes a peer to a room and sends it the room's position. Returns `false` if this node does not own the slot.
+    pub(crate) fn subscribe(&mut self, node: NodeId, room: &RoomKey, cx: &mut Context) -> bool {
+        let number = room.slot();
+        let Some(book) = self.book_mut(number) else { return false };
+        let owned = book.room(room);
+        if !owned.nodes.contains(&node) {
+            owned.nodes.push(node);
+        }
+        let RoomFacts { lineage, head, last } = book.facts(room);
+        cx.send(node, number, Control::InterestAck { room: room.as_bytes(), lineage, head, last }.encode());
+        cx.outputs.schedule(Due::Leases, number);
+        true
+    }
+
+    /// Ends a peer's subscription to a room.
+    pub(crate) fn unsubscribe(&mut self, node: NodeId, room: &RoomKey, cx: &mut Context) {
+        if let Some(owned) = self.book_mut(room.slot()).and_then(|book| book.rooms.get_mut(room)) {
+            owned.nodes.retain(|have| *have != node);
+            cx.outputs.schedule(Due::Leases, room.slot());
+        }
+    }
+
+    /// Sends `node` all subscriptions and unacknowledged publishes again, in those of the selected slots that it owns.
+    pub(crate) fn resubscribe(
+        &mut self,
+        node: NodeId,
+        meant: impl Fn(u16) -> bool,
+        terms: &Terms,
+        now: Instant,
+        cx: &mut Context,
+    ) {
+        for (number, slot) in self.0.iter_mut().filter(|(number, _)| meant(**number)) {
+            if let Slot::Follower(follower) = slot {
+                follower.approach(node, terms.lineage_of(*number), now, cx);
+            }
+        }
+    }
+
+    /// Drops the subscriptions of `node`, and marks the streams from it as broken.
+    pub(crate) fn handle_link_down(&mut self, node: NodeId, now: Instant, cx: &mut Context) {
+        for (number, slot) in &mut self.0 {
+            match slot {
+                Slot::Owner(book) => {
+                    book.drop_node(node);
+                    cx.outputs.schedule(Due::Leases, *number);
+                }
+                Slot::Follower(follower) => follower.handle_link_down(node, now, cx),
+            }
+        }
+    }
+
+    /// A lane to `node` dropped a frame. In the slots of that lane, drops its subscriptions and schedules a resend of this node's.
+    pub(crate) fn handle_overflow(&mut self, node: NodeId, lane: u8, now: Instant, cx: &mut Context) {
+        for (number, slot) in self.0.iter_mut().filter(|(number, _)| lane_of(**number) == lane) {
+            match slot {
+                Slot::Owner(book) => {
+                    book.drop_node(node);
+                    cx.outputs.schedule(Due::Leases, *number);
+                }
+                Slot::Follower(follower) if follower.is_waiting() => follower.say_again(node, now, cx),
+                Slot::Follower(_) => {}
+            }
+        }
+    }
+
+    /// Expires frames, deduplication records and leases in one share of the slots, and sends their owners a digest.
+    pub(crate) fn sweep(&mut self, sweep: Sweep, now: Instant, now_ms: u64, cx: &mut Context) {
+        for (number, slot) in self.0.iter_mut().filter(|(number, _)| sweep.includes(**number)) {
+            match slot {
+                Slot::Owner(book) => book.sweep(&cx.config.limits, now, now_ms),
+                Slot::Follower(follower) => {
+                    follower.leases_mut().expire(now);
+                    send_digest(*number, follower, cx);
+                }
+            }
+        }
+    }
+
+    /// Passes the owner's reply to the publish that waits for it.
+    pub(crate) fn handle_published(
+        &mut self,
+        from: NodeId,
+        slot: u16,
+        oseq: u64,
+        result: Result<Stamp, Refusal>,
+        cx: &mut Context,
+    ) {
+        if let Some(follower) = self.follower_mut(slot) {
+            follower.handle_published(from, oseq, result, cx);
+        }
+    }
+
+    /// Schedules a resend of everything that this node wants from `owner` in the slot.
+    pub(crate) fn say_again(&mut self, owner: NodeId, slot: u16, now: Instant, cx: &mut Context) {
+        if let Some(follower) = self.follower_mut(slot) {
+            follower.say_again(owner, now, cx);
+        }
     }
 }

@@ -7,7 +7,6 @@ use std::{cell::LazyCell, sync::Arc, time::Instant};
 
 use bytes::Bytes;
 
-use super::{open_slots::Slot, subscriber::Follower};
 use crate::{
     NodeId,
     slot::{
@@ -61,7 +60,8 @@ impl Slots {
             time_ms: 0,
         };
         if frame.is_volatile() {
-            self.publish_volatile(frame, ask, now);
+            self.slot(slot);
+            self.slots.entry(slot).publish_volatile(frame, ask, now, &mut self.cx);
         } else {
             self.publish_frame(frame, ask, true, now, now_ms);
         }
@@ -72,7 +72,7 @@ impl Slots {
         let number = frame.slot;
 
         let deadline = now + self.cx.config.limits.publish_timeout(frame.payload.len());
-        let is_owned = matches!(self.slot(number), Slot::Owner(_));
+        self.slot(number);
         let seat = self.terms.get_mut(number);
         if let Some(lead) = seat.filter(|seat| seat.is_closed()).and_then(|seat| seat.lead_mut()) {
             if let Err((ask, refusal)) = lead.held.push(frame, ask, deadline) {
@@ -80,8 +80,8 @@ impl Slots {
             }
             return;
         }
-        if !is_owned {
-            return self.forward(frame, ask, deadline, now);
+        if let Some(follower) = self.slots.follower_mut(number) {
+            return follower.forward(frame, ask, deadline, self.terms.lineage_of(number), now, &mut self.cx);
         }
         let waiter = Waiter::Here(ask, deadline);
         let result = match self.append(frame, is_new, now, now_ms) {
@@ -122,16 +122,6 @@ impl Slots {
         let waiter = Waiter::There { node: from, shard: origin.shard, oseq: origin.oseq };
         if let Some(result) = self.perform(number, verdict, waiter, now_ms) {
             reply(number, waiter, result, &mut self.cx);
-        }
-    }
-
-    /// The owner's answer to a publish of ours.
-    pub(crate) fn handle_published(&mut self, from: NodeId, slot: u16, oseq: u64, result: Result<Stamp, Refusal>) {
-        if let Some(follower) = self.slots.follower_mut(slot)
-            && follower.owner == Some(from)
-            && let Some(ask) = follower.unanswered.answered(oseq)
-        {
-            self.cx.outputs.answer(ask, Answer::Published(result));
         }
     }
 
@@ -189,49 +179,6 @@ impl Slots {
         }
     }
 
-    /// Sends the newest publish of the slot, unless it has to wait.
-    fn send_newest(&mut self, number: u16, now: Instant) {
-        let (lineage, space) = (self.terms.lineage_of(number), self.space_to_owner(number));
-        if space == 0 {
-            self.cx.pace.wait(number);
-        } else if let Some((owner, follower)) = self.reachable(number)
-            && !follower.again
-            && let Some(frame) = follower.unanswered.newest_to_send(lineage, now)
-        {
-            self.cx.send(owner, number, frame);
-        }
-    }
-
-    /// Sends unanswered publishes of the slot, in order and as far as the lane has space: all, or only those that are due.
-    pub(crate) fn resend(&mut self, number: u16, all: bool, now: Instant) {
-        let (lineage, space) = (self.terms.lineage_of(number), self.space_to_owner(number));
-        let Some((owner, follower)) = self.reachable(number) else { return };
-        let (frames, more) = follower.unanswered.due_to_send(all, space, lineage, now);
-        for frame in frames {
-            self.cx.send(owner, number, frame);
-        }
-        if more {
-            self.cx.pace.wait(number);
-        }
-    }
-
-    /// Bytes of publishes that the lane to the slot's owner takes.
-    fn space_to_owner(&mut self, number: u16) -> usize {
-        let waiting = self.reachable(number).map(|(owner, follower)| (owner, follower.unanswered.bytes()));
-        waiting.map_or(0, |(owner, bytes)| self.cx.pace.space(owner, number, bytes))
-    }
-
-    /// The slot and its owner, if that is another node and its link is up.
-    pub(crate) fn reachable(&mut self, number: u16) -> Option<(NodeId, &mut Follower)> {
-        match self.slots.get_mut(number) {
-            Some(Slot::Follower(follower)) => {
-                let owner = follower.owner.filter(|owner| self.cx.liveness.is_linked(*owner))?;
-                Some((owner, follower))
-            }
-            Some(Slot::Owner(_)) | None => None,
-        }
-    }
-
     /// Commits what it can, then sends the replica the frames that now fit into its window.
     pub(crate) fn flush(&mut self, number: u16, now_ms: u64) {
         self.release_tail(number, now_ms);
@@ -247,18 +194,6 @@ impl Slots {
             (self.terms.storage_of(number, &self.cx), self.terms.is_alone(number), self.terms.contains(number));
         let rules = Rules { limits: &self.cx.config.limits, storage, alone, remember, now, now_ms };
         Some(self.slots.book_mut(number)?.publish(frame, is_new, &rules))
-    }
-
-    fn forward(&mut self, frame: Frame, ask: Ask, deadline: Instant, now: Instant) {
-        let number = frame.slot;
-        let Some(follower) = self.slots.follower_mut(number) else { return };
-        match follower.unanswered.push(frame, ask, deadline) {
-            Ok(()) => {
-                self.attend(number, now);
-                self.send_newest(number, now);
-            }
-            Err((ask, refusal)) => self.cx.outputs.answer(ask, refusal),
-        }
     }
 }
 

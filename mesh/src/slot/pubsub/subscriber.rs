@@ -3,187 +3,58 @@
 //! Invariants: a room's frames are handed on in rising `n` without a gap, or the gap is said; frames that come before the
 //! owner's answer to our interest are not handed on (the answer opens the stream).
 
-use std::{collections::BTreeMap, sync::Arc, time::Instant};
+use std::{collections::BTreeMap, time::Instant};
 
 use super::{
     unacked::{Queue, is_overdue},
-    volatile::Lease,
+    volatile::Leases,
 };
 use crate::{
     NodeId,
     room::RoomKey,
     slot::{
-        Limits,
-        log::{RoomFacts, RoomLog, Shards},
+        Answer, Ask, Stamp,
+        context::{Context, RETRY},
+        log::UNREACHABLE,
         read::PendingJoin,
     },
-    wire::{message::Frame, triple::Life},
+    wire::{
+        message::{Control, Frame, Refusal},
+        triple::Life,
+    },
 };
 
-/// Frames, and their payload bytes, held while a gap is being filled; beyond them the owner is asked anew.
-const HELD_MAX: usize = 4_096;
-const HELD_BYTES_MAX: usize = 1024 * 1024;
+mod handover;
+mod room;
+mod stream;
 
-/// Frames that wait for the ones before them.
-#[derive(Debug, Default)]
-pub(crate) struct Held {
-    frames: Vec<Arc<Frame>>,
-    bytes: usize,
-}
-
-impl Held {
-    /// Keeps `frame`; `false` if there is no room for it.
-    pub(crate) fn push(&mut self, frame: Arc<Frame>) -> bool {
-        let bytes = self.bytes + frame.payload.len();
-        let fits = self.frames.len() < HELD_MAX && (bytes <= HELD_BYTES_MAX || self.frames.is_empty());
-        if fits {
-            self.bytes = bytes;
-            self.frames.push(frame);
-        }
-        fits
-    }
-
-    /// The frames in the order they came.
-    pub(crate) fn into_frames(self) -> Vec<Arc<Frame>> {
-        self.frames
-    }
-}
-
-/// How far the stream of one room is.
-#[derive(Debug)]
-pub(crate) enum Stream {
-    /// The owner was asked where the room stands.
-    Asking {
-        /// When interest was last said; `None` = it must be.
-        asked_at: Option<Instant>,
-        /// Nothing is known to be missing: frames are handed on meanwhile. Else none counts before the owner's answer.
-        whole: bool,
-    },
-    /// Frames arrive and are handed on.
-    Following,
-    /// Something is missing and was asked for; newer frames wait.
-    Filling {
-        /// The read that fills it.
-        read: u64,
-        /// Where the filling ends.
-        upto: u64,
-        /// Frames after it.
-        held: Held,
-    },
-}
-
-/// One room this node wants.
-#[derive(Debug)]
-pub(crate) struct Followed {
-    pub(crate) shards: Shards,
-    pub(crate) stream: Stream,
-    /// `None` until the owner answered for the first time.
-    pub(crate) lineage: Option<u64>,
-    pub(crate) head: u64,
-    pub(crate) last: u64,
-    pub(crate) log: RoomLog,
-    pub(crate) joins: Vec<PendingJoin>,
-    /// Set while nobody here is a member: interest is kept a little so that a reconnect costs nothing.
-    pub(crate) linger_until: Option<Instant>,
-}
-
-impl Followed {
-    pub(crate) fn new() -> Followed {
-        Followed {
-            shards: Shards::default(),
-            stream: Stream::Asking { asked_at: None, whole: false },
-            lineage: None,
-            head: 0,
-            last: 0,
-            log: RoomLog::default(),
-            joins: Vec::new(),
-            linger_until: None,
-        }
-    }
-
-    pub(crate) fn is_following(&self) -> bool {
-        matches!(self.stream, Stream::Following)
-    }
-
-    /// Whether nothing is known to be missing.
-    pub(crate) fn is_whole(&self) -> bool {
-        matches!(self.stream, Stream::Following | Stream::Asking { whole: true, .. })
-    }
-
-    /// Whether the owner was asked in this very moment: its answer comes behind all that it had shown by then.
-    pub(crate) fn was_asked_at(&self, now: Instant) -> bool {
-        matches!(self.stream, Stream::Asking { asked_at: Some(at), .. } if at == now)
-    }
-
-    pub(crate) fn facts(&self) -> RoomFacts {
-        RoomFacts { lineage: self.lineage.unwrap_or(0), head: self.head, last: self.last }
-    }
-
-    /// Takes the next frame of the room, if it follows what is here.
-    pub(crate) fn accept(&mut self, frame: &Arc<Frame>, limits: &Limits) -> Accepted {
-        if self.lineage != Some(frame.lineage) || frame.prev > self.last {
-            return Accepted::Gap;
-        }
-        if frame.n <= self.last {
-            return Accepted::Repeat;
-        }
-        self.advance(frame, limits);
-        Accepted::Next
-    }
-
-    /// Goes on behind `n` although not everything up to there is here; `n`, if anything was skipped by that.
-    pub(crate) fn skip_to(&mut self, n: u64) -> Option<u64> {
-        if n <= self.last {
-            return None;
-        }
-        self.log.clear();
-        (self.last, self.head) = (n, self.head.max(n));
-        Some(n)
-    }
-
-    /// Takes a frame whose place was proved elsewhere.
-    pub(crate) fn advance(&mut self, frame: &Arc<Frame>, limits: &Limits) {
-        self.last = frame.n;
-        self.head = self.head.max(frame.n);
-        self.log.push(frame.clone(), limits);
-    }
-}
-
-/// What `Followed::accept` made of a frame.
-#[derive(Debug, PartialEq, Eq)]
-pub(crate) enum Accepted {
-    /// It is the next one.
-    Next,
-    /// It was here before.
-    Repeat,
-    /// Something before it is missing.
-    Gap,
-}
+pub(crate) use handover::Leftovers;
+pub(crate) use room::{Followed, Stream};
+pub(crate) use stream::Subscribed;
 
 /// One slot, at a node that does not own it.
 #[derive(Debug)]
 pub(crate) struct Follower {
-    pub(crate) owner: Option<NodeId>,
-    pub(crate) rooms: BTreeMap<RoomKey, Followed>,
-    pub(crate) retry_at: Option<Instant>,
+    slot: u16,
+    owner: Option<NodeId>,
+    rooms: BTreeMap<RoomKey, Followed>,
+    retry_at: Option<Instant>,
     /// The owner did not get or not take what it was sent: all is said again at the next retry, and nothing before it.
-    pub(crate) again: bool,
+    again: bool,
     /// Rooms whose volatile messages go straight to who wants them.
-    pub(crate) leases: BTreeMap<RoomKey, Lease>,
-    /// `oseq` of the last volatile message that went by the owner.
-    pub(crate) by_owner: u64,
-    pub(crate) unanswered: Queue,
+    leases: Leases,
+    unanswered: Queue,
 }
 
 impl Follower {
-    pub(crate) fn new(owner: Option<NodeId>) -> Follower {
+    pub(crate) fn new(slot: u16, owner: Option<NodeId>) -> Follower {
         Follower {
+            slot,
             owner,
             rooms: BTreeMap::new(),
             retry_at: None,
             again: false,
-            leases: BTreeMap::new(),
-            by_owner: 0,
+            leases: Leases::default(),
             unanswered: Queue::default(),
         }
     }
@@ -207,18 +78,205 @@ impl Follower {
         let shown = |room: &Followed| room.lineage.is_some() && !room.shards.is_empty();
         self.owner == Some(owner.node) && self.rooms.values().any(shown)
     }
-}
 
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use crate::slot::pubsub::unacked::tests::frame;
+    /// The node that this one takes for the owner.
+    pub(crate) fn owner(&self) -> Option<NodeId> {
+        self.owner
+    }
 
-    #[test]
-    fn held_frames_are_bounded_in_number_and_in_bytes() {
-        let mut small = Held::default();
-        assert_eq!((0..5_000).filter(|_| small.push(Arc::new(frame(1)))).count(), HELD_MAX);
-        let mut large = Held::default();
-        assert_eq!((0..5_000).filter(|_| large.push(Arc::new(frame(100_000)))).count(), 10);
+    /// Returns whether that is a change.
+    pub(crate) fn set_owner(&mut self, owner: Option<NodeId>) -> bool {
+        std::mem::replace(&mut self.owner, owner) != owner
+    }
+
+    pub(crate) fn rooms(&self) -> &BTreeMap<RoomKey, Followed> {
+        &self.rooms
+    }
+
+    pub(crate) fn room_mut(&mut self, room: &RoomKey) -> Option<&mut Followed> {
+        self.rooms.get_mut(room)
+    }
+
+    pub(crate) fn leases_mut(&mut self) -> &mut Leases {
+        &mut self.leases
+    }
+
+    pub(crate) fn retry_at(&self) -> Option<Instant> {
+        self.retry_at
+    }
+
+    /// The owner, if its link is up.
+    pub(crate) fn reachable(&self, cx: &Context) -> Option<NodeId> {
+        self.owner.filter(|owner| cx.liveness.is_linked(*owner))
+    }
+
+    /// Queues a publish until the owner replies, and sends it unless it has to wait for older ones or for the lane.
+    pub(crate) fn forward(
+        &mut self,
+        frame: Frame,
+        ask: Ask,
+        deadline: Instant,
+        lineage: u64,
+        now: Instant,
+        cx: &mut Context,
+    ) {
+        if let Err((ask, refusal)) = self.unanswered.push(frame, ask, deadline) {
+            return cx.outputs.answer(ask, refusal);
+        }
+        self.attend(now, cx);
+        let has_space = |owner: &NodeId| cx.pace.space(*owner, self.slot, self.unanswered.bytes()) > 0;
+        let Some(owner) = self.reachable(cx).filter(has_space) else { return cx.pace.wait(self.slot) };
+        if !self.again
+            && let Some(frame) = self.unanswered.newest_to_send(lineage, now)
+        {
+            cx.send(owner, self.slot, frame);
+        }
+    }
+
+    /// The owner's answer to a publish of ours.
+    pub(crate) fn handle_published(
+        &mut self,
+        from: NodeId,
+        oseq: u64,
+        result: Result<Stamp, Refusal>,
+        cx: &mut Context,
+    ) {
+        if self.owner == Some(from)
+            && let Some(ask) = self.unanswered.answered(oseq)
+        {
+            cx.outputs.answer(ask, Answer::Published(result));
+        }
+    }
+
+    /// Sends unanswered publishes of the slot, in order and as far as the lane has space: all, or only those that are due.
+    pub(crate) fn resend(&mut self, all: bool, lineage: u64, now: Instant, cx: &mut Context) {
+        let Some(owner) = self.reachable(cx) else { return };
+        let space = cx.pace.space(owner, self.slot, self.unanswered.bytes());
+        let (frames, more) = self.unanswered.due_to_send(all, space, lineage, now);
+        for frame in frames {
+            cx.send(owner, self.slot, frame);
+        }
+        if more {
+            cx.pace.wait(self.slot);
+        }
+    }
+
+    /// The lane has space again: sends the publishes that waited for it.
+    pub(crate) fn resume(&mut self, lineage: u64, now: Instant, cx: &mut Context) {
+        if !self.again {
+            self.resend(false, lineage, now, cx);
+        }
+    }
+
+    /// The slot's owner did not take, or not get, what it was sent: all of it goes out again, in order, with the next retry.
+    pub(crate) fn say_again(&mut self, owner: NodeId, now: Instant, cx: &mut Context) {
+        if self.owner == Some(owner) {
+            self.again = true;
+            self.attend(now, cx);
+        }
+    }
+
+    /// Says again to `node` all that this slot wants of it, if it is the slot's owner.
+    pub(crate) fn approach(&mut self, node: NodeId, lineage: u64, now: Instant, cx: &mut Context) {
+        if self.owner != Some(node) {
+            return;
+        }
+        self.again = false;
+        if cx.liveness.is_linked(node) {
+            self.leases.clear();
+        }
+        self.break_streams();
+        for room in self.rooms.keys().cloned().collect::<Vec<_>>() {
+            self.announce(&room, now, cx);
+        }
+        self.resend(true, lineage, now, cx);
+        self.attend(now, cx);
+    }
+
+    /// The link to `node` is down. If that is the owner, every room has to be subscribed again.
+    pub(crate) fn handle_link_down(&mut self, node: NodeId, now: Instant, cx: &mut Context) {
+        if self.owner == Some(node) {
+            self.break_streams();
+        }
+        if self.is_waiting() {
+            self.attend(now, cx);
+        }
+    }
+
+    fn break_streams(&mut self) {
+        for room in self.rooms.values_mut() {
+            room.stream = Stream::Asking { asked_at: None, whole: false };
+        }
+    }
+
+    /// Something waits in this slot from now on.
+    pub(crate) fn attend(&mut self, now: Instant, cx: &mut Context) {
+        self.retry_at.get_or_insert(now + RETRY);
+        cx.timers.add_retry(self.slot);
+    }
+
+    /// If the retry is due: times out requests, ends idle subscriptions and resends what has no reply. Returns the joins that
+    /// can proceed. The caller serves them, and then calls [`Follower::end_retry`].
+    pub(crate) fn retry(
+        &mut self,
+        lineage: u64,
+        now: Instant,
+        cx: &mut Context,
+    ) -> Option<Vec<(RoomKey, PendingJoin)>> {
+        if self.retry_at.is_some_and(|at| at > now) {
+            return None;
+        }
+        self.retry_at = None;
+        for (ask, answer) in self.give_up(now) {
+            cx.outputs.answer(ask, answer);
+        }
+        for room in self.end_lingers(now) {
+            if let Some(owner) = self.reachable(cx) {
+                cx.send(owner, self.slot, Control::InterestDrop { room: room.as_bytes() }.encode());
+            }
+        }
+        let all = std::mem::take(&mut self.again);
+        for room in self.due_to_ask(all, now) {
+            self.announce(&room, now, cx);
+        }
+        self.resend(all, lineage, now, cx);
+        let open = self.rooms.iter_mut().filter(|(_, room)| room.is_following());
+        Some(open.flat_map(|(key, room)| room.joins.drain(..).map(|join| (key.clone(), join))).collect())
+    }
+
+    /// Keeps the slot under attention as long as something waits in it.
+    pub(crate) fn end_retry(&mut self, now: Instant, cx: &mut Context) {
+        if self.is_waiting() || self.rooms.values().any(|room| room.linger_until.is_some()) {
+            self.attend(now, cx);
+        }
+    }
+
+    /// Publishes and joins whose patience is over.
+    fn give_up(&mut self, now: Instant) -> Vec<(Ask, Answer)> {
+        let mut answers = self.unanswered.give_up(now);
+        for room in self.rooms.values_mut() {
+            let (over, waiting): (Vec<PendingJoin>, Vec<PendingJoin>) =
+                std::mem::take(&mut room.joins).into_iter().partition(|join| join.deadline <= now);
+            room.joins = waiting;
+            answers.extend(over.into_iter().map(|join| (join.ask, Answer::Joined(Err(UNREACHABLE)))));
+        }
+        answers
+    }
+
+    /// Rooms nobody came back to.
+    fn end_lingers(&mut self, now: Instant) -> Vec<RoomKey> {
+        let over = self.rooms.iter().filter(|(_, room)| {
+            room.shards.is_empty() && room.joins.is_empty() && room.linger_until.is_some_and(|until| until <= now)
+        });
+        let over: Vec<RoomKey> = over.map(|(key, _)| key.clone()).collect();
+        for room in &over {
+            self.rooms.remove(room);
+        }
+        over
+    }
+
+    #[cfg(test)]
+    pub(crate) fn leases(&self) -> &Leases {
+        &self.leases
     }
 }

@@ -21,16 +21,15 @@ use std::{
     time::{Duration, Instant},
 };
 
-use smallvec::SmallVec;
-
-use super::{open_slots::Slot, subscriber::Follower};
+use super::open_slots::Slot;
 use crate::{
     NodeId,
     room::RoomKey,
     slot::{
-        Answer, Ask, Slots, Stamp,
-        context::Due,
-        log::{Granted, Nodes},
+        Answer, Ask, Stamp,
+        context::Context,
+        election::Terms,
+        log::{Book, Nodes},
     },
     wire::message::{Control, Frame, NO_TERM},
 };
@@ -52,10 +51,18 @@ const ALL: u64 = u64::MAX;
 
 /// What an origin knows of a room that it publishes to.
 #[derive(Debug)]
-pub(crate) struct Lease {
+struct Lease {
     nodes: Nodes,
     until: Instant,
     renew_at: Instant,
+}
+
+/// The leases that an origin holds in one slot.
+#[derive(Debug, Default)]
+pub(crate) struct Leases {
+    rooms: BTreeMap<RoomKey, Lease>,
+    /// `oseq` of the last volatile message that went by the owner.
+    by_owner: u64,
 }
 
 /// The way of one message.
@@ -66,160 +73,16 @@ enum Way {
     Owner,
 }
 
-impl Slots {
-    /// Publishes for a socket of this node; the answer says nothing of others.
-    pub(crate) fn publish_volatile(&mut self, frame: Frame, ask: Ask, now: Instant) {
-        let number = frame.slot;
-        let shown = Arc::new(Frame { term: NO_TERM, ..frame });
-        match self.slot(number) {
-            Slot::Owner(_) => self.spread(&shown, None),
-            Slot::Follower(follower) => {
-                let (way, owner) = (follower.way(&shown, now), follower.owner);
-                let shards = follower.rooms.get(&shown.room).map(|room| room.shards).unwrap_or_default();
-                self.cx.outputs.deliver(shards, &shown);
-                match way {
-                    Way::Direct(nodes, renew) => {
-                        self.cx.toss_to(&nodes, &shown);
-                        if let (Some(owner), true) = (owner, renew) {
-                            self.cx.send(owner, number, Control::LeaseAsk { room: shown.room.as_bytes() }.encode());
-                        }
-                    }
-                    Way::Owner => {
-                        let frame = Frame { term: 0, ..(*shown).clone() };
-                        self.cx.toss(owner, number, &frame.encode());
-                    }
-                }
-            }
-        }
-        self.cx.outputs.answer(ask, Answer::Published(Ok(Stamp { lineage: 0, n: 0 })));
-    }
-
-    /// A message of another node, which takes this one for the owner.
-    pub(crate) fn handle_volatile_publish(&mut self, from: NodeId, frame: Frame, now: Instant) {
-        let (number, oseq) = (frame.slot, frame.origin.oseq);
-        if let Slot::Follower(_) = self.slot(number) {
-            self.cx.stats.unreached += 1;
-            self.terms.send_term(number, from, &mut self.cx);
-            return;
-        }
-        self.cx.stats.released_for_peers += 1;
-        let shown = Arc::new(Frame { term: NO_TERM, ..frame });
-        self.spread(&shown, Some(from));
-        self.grant(from, &shown.room, oseq, now);
-    }
-
-    /// A message for the members here, from its origin or from the owner.
-    pub(crate) fn handle_volatile(&mut self, from: NodeId, frame: &Arc<Frame>) {
-        let origin = frame.origin.node;
-        let shards = match self.slots.get(frame.slot) {
-            Some(Slot::Owner(book)) if origin == from => book.rooms.get(&frame.room).map(|room| room.shards),
-            Some(Slot::Follower(follower)) if origin == from || follower.owner == Some(from) => {
-                follower.rooms.get(&frame.room).map(|room| room.shards)
-            }
-            Some(_) | None => return,
-        };
-        // Its own members have it.
-        if origin != self.cx.config.node {
-            self.cx.outputs.deliver(shards.unwrap_or_default(), frame);
-        }
-    }
-
-    /// As owner: gives a message to everybody who wants it, but not back to where it came from.
-    fn spread(&mut self, frame: &Arc<Frame>, without: Option<NodeId>) {
-        let Some(book) = self.slots.book(frame.slot) else { return };
-        let Some(room) = book.rooms.get(&frame.room) else { return };
-        let shards = room.shards;
-        let nodes: Nodes = room.nodes.iter().copied().filter(|node| Some(*node) != without).collect();
-        self.cx.toss_to(&nodes, frame);
-        self.cx.outputs.deliver(shards, frame);
-    }
-
-    /// A lessee wants its lease longer.
-    pub(crate) fn handle_lease_ask(&mut self, from: NodeId, room: &RoomKey, now: Instant) {
-        if !self.grant(from, room, ALL, now) {
-            self.say_lease(from, room, ALL, &[]);
-        }
-    }
-
-    /// As owner: tells an origin who wants the room, and that it will hear of changes; `false` if nobody does.
-    fn grant(&mut self, to: NodeId, room: &RoomKey, upto: u64, now: Instant) -> bool {
-        let me = self.cx.config.node;
-        let Some(book) = self.slots.book_mut(room.slot()) else { return false };
-        let wanted = book.wanted_by(room, me);
-        if wanted.is_empty() {
-            return false;
-        }
-        let granted = book.leases.entry(room.clone());
-        // Where others were told something else, they hear of it at the end of the turn.
-        let granted = granted.or_insert_with(|| Granted { told: wanted.clone(), lessees: SmallVec::new() });
-        granted.lessees.retain(|(node, _)| *node != to);
-        granted.lessees.push((to, now + KEEP));
-        self.say_lease(to, room, upto, &wanted);
-        true
-    }
-
-    /// Says who wants a room; nobody = there is no lease.
-    fn say_lease(&mut self, to: NodeId, room: &RoomKey, upto: u64, wanted: &[NodeId]) {
-        let others = wanted.iter().filter(|node| **node != to);
-        let nodes: Vec<u8> = others.flat_map(|node| node.0.to_be_bytes()).collect();
-        let nodes = (!wanted.is_empty()).then_some(nodes.as_slice());
-        self.cx.send(to, room.slot(), Control::Lease { room: room.as_bytes(), upto, nodes }.encode());
-    }
-
-    /// Tells lessees what has changed in this turn.
-    pub(crate) fn say_leases(&mut self) {
-        let me = self.cx.config.node;
-        for number in self.cx.outputs.take_due(Due::Leases) {
-            self.compare_occupied(number);
-            let Some(book) = self.slots.book_mut(number) else { continue };
-            for (room, wanted, lessees) in book.changed_leases(me) {
-                for (lessee, _) in lessees {
-                    self.say_lease(lessee, &room, UNASKED, &wanted);
-                }
-            }
-        }
-    }
-
-    /// The owner says who wants a room, as big-endian ordinals.
-    pub(crate) fn handle_lease(
-        &mut self,
-        from: NodeId,
-        room: &RoomKey,
-        (upto, nodes): (u64, Option<&[u8]>),
-        now: Instant,
-    ) {
-        let Some(follower) = self.slots.follower_mut(room.slot()) else { return };
-        if follower.owner != Some(from) {
-            return;
-        }
-        let Some(nodes) = nodes else {
-            follower.leases.remove(room);
-            return;
-        };
-        let nodes: Nodes = nodes.chunks_exact(2).map(|pair| NodeId(u16::from_be_bytes([pair[0], pair[1]]))).collect();
-        let full = follower.leases.len() >= LEASES_MAX;
-        match follower.leases.get_mut(room) {
-            Some(lease) if upto == UNASKED => lease.nodes = nodes,
-            Some(lease) => *lease = Lease::new(nodes, now),
-            None if upto >= follower.by_owner && !full => {
-                follower.leases.insert(room.clone(), Lease::new(nodes, now));
-            }
-            // Something is on its way to the owner: its answer comes, too.
-            None => {}
-        }
-    }
-}
-
 impl Lease {
     fn new(nodes: Nodes, now: Instant) -> Lease {
         Lease { nodes, until: now + LEASE, renew_at: now + RENEW }
     }
 }
 
-impl Follower {
+impl Leases {
     /// How a message of this node gets to the others.
     fn way(&mut self, frame: &Frame, now: Instant) -> Way {
-        match self.leases.get_mut(&frame.room) {
+        match self.rooms.get_mut(&frame.room) {
             Some(lease) if now < lease.until => {
                 let renew = lease.renew_at <= now;
                 if renew {
@@ -228,15 +91,141 @@ impl Follower {
                 Way::Direct(lease.nodes.clone(), renew)
             }
             Some(_) | None => {
-                self.leases.remove(&frame.room);
+                self.rooms.remove(&frame.room);
                 self.by_owner = frame.origin.oseq;
                 Way::Owner
             }
         }
     }
+
+    /// The owner says who wants a room, as big-endian ordinals.
+    pub(crate) fn update(&mut self, room: &RoomKey, upto: u64, nodes: Option<&[u8]>, now: Instant) {
+        let Some(nodes) = nodes else {
+            self.rooms.remove(room);
+            return;
+        };
+        let nodes: Nodes = nodes.chunks_exact(2).map(|pair| NodeId(u16::from_be_bytes([pair[0], pair[1]]))).collect();
+        let full = self.rooms.len() >= LEASES_MAX;
+        match self.rooms.get_mut(room) {
+            Some(lease) if upto == UNASKED => lease.nodes = nodes,
+            Some(lease) => *lease = Lease::new(nodes, now),
+            None if upto >= self.by_owner && !full => {
+                self.rooms.insert(room.clone(), Lease::new(nodes, now));
+            }
+            // Something is on its way to the owner: its answer comes, too.
+            None => {}
+        }
+    }
+
+    /// Drops the leases that have ended.
+    pub(crate) fn expire(&mut self, now: Instant) {
+        self.rooms.retain(|_, lease| now < lease.until);
+    }
+
+    pub(crate) fn clear(&mut self) {
+        self.rooms.clear();
+    }
+
+    #[cfg(test)]
+    pub(crate) fn len(&self) -> usize {
+        self.rooms.len()
+    }
 }
 
-/// The leases of a slot that are over.
-pub(crate) fn expire_leases(leases: &mut BTreeMap<RoomKey, Lease>, now: Instant) {
-    leases.retain(|_, lease| now < lease.until);
+impl Slot {
+    /// Publishes for a socket of this node; the answer says nothing of others.
+    pub(crate) fn publish_volatile(&mut self, frame: Frame, ask: Ask, now: Instant, cx: &mut Context) {
+        let number = frame.slot;
+        let shown = Arc::new(Frame { term: NO_TERM, ..frame });
+        match self {
+            Slot::Owner(book) => spread(book, &shown, None, cx),
+            Slot::Follower(follower) => {
+                let (way, owner) = (follower.leases_mut().way(&shown, now), follower.owner());
+                let shards = follower.rooms().get(&shown.room).map(|room| room.shards).unwrap_or_default();
+                cx.outputs.deliver(shards, &shown);
+                match way {
+                    Way::Direct(nodes, renew) => {
+                        cx.toss_to(&nodes, &shown);
+                        if let (Some(owner), true) = (owner, renew) {
+                            cx.send(owner, number, Control::LeaseAsk { room: shown.room.as_bytes() }.encode());
+                        }
+                    }
+                    Way::Owner => {
+                        let frame = Frame { term: 0, ..(*shown).clone() };
+                        cx.toss(owner, number, &frame.encode());
+                    }
+                }
+            }
+        }
+        cx.outputs.answer(ask, Answer::Published(Ok(Stamp { lineage: 0, n: 0 })));
+    }
+
+    /// A message of another node, which takes this one for the owner.
+    pub(crate) fn relay_volatile(&mut self, from: NodeId, frame: Frame, terms: &Terms, now: Instant, cx: &mut Context) {
+        let (number, oseq) = (frame.slot, frame.origin.oseq);
+        let Slot::Owner(book) = self else {
+            cx.stats.unreached += 1;
+            return terms.send_term(number, from, cx);
+        };
+        cx.stats.released_for_peers += 1;
+        let shown = Arc::new(Frame { term: NO_TERM, ..frame });
+        spread(book, &shown, Some(from), cx);
+        grant(book, from, &shown.room, oseq, now, cx);
+    }
+
+    /// A message for the members here, from its origin or from the owner.
+    pub(crate) fn deliver_volatile(&self, from: NodeId, frame: &Arc<Frame>, cx: &mut Context) {
+        let origin = frame.origin.node;
+        let shards = match self {
+            Slot::Owner(book) if origin == from => book.rooms.get(&frame.room).map(|room| room.shards),
+            Slot::Follower(follower) if origin == from || follower.owner() == Some(from) => {
+                follower.rooms().get(&frame.room).map(|room| room.shards)
+            }
+            Slot::Owner(_) | Slot::Follower(_) => return,
+        };
+        // Its own members have it.
+        if origin != cx.config.node {
+            cx.outputs.deliver(shards.unwrap_or_default(), frame);
+        }
+    }
+}
+
+/// As owner: gives a message to everybody who wants it, but not back to where it came from.
+pub(crate) fn spread(book: &Book, frame: &Arc<Frame>, without: Option<NodeId>, cx: &mut Context) {
+    let Some(room) = book.rooms.get(&frame.room) else { return };
+    let shards = room.shards;
+    let nodes: Nodes = room.nodes.iter().copied().filter(|node| Some(*node) != without).collect();
+    cx.toss_to(&nodes, frame);
+    cx.outputs.deliver(shards, frame);
+}
+
+/// A lessee wants its lease longer.
+pub(crate) fn renew_lease(book: Option<&mut Book>, from: NodeId, room: &RoomKey, now: Instant, cx: &mut Context) {
+    if !book.is_some_and(|book| grant(book, from, room, ALL, now, cx)) {
+        say_lease(from, room, ALL, &[], cx);
+    }
+}
+
+/// As owner: tells an origin who wants the room, and that it will hear of changes; `false` if nobody does.
+pub(crate) fn grant(book: &mut Book, to: NodeId, room: &RoomKey, upto: u64, now: Instant, cx: &mut Context) -> bool {
+    let Some(wanted) = book.grant_lease(room, to, now + KEEP, cx.config.node) else { return false };
+    say_lease(to, room, upto, &wanted, cx);
+    true
+}
+
+/// Says who wants a room; nobody = there is no lease.
+pub(crate) fn say_lease(to: NodeId, room: &RoomKey, upto: u64, wanted: &[NodeId], cx: &mut Context) {
+    let others = wanted.iter().filter(|node| **node != to);
+    let nodes: Vec<u8> = others.flat_map(|node| node.0.to_be_bytes()).collect();
+    let nodes = (!wanted.is_empty()).then_some(nodes.as_slice());
+    cx.send(to, room.slot(), Control::Lease { room: room.as_bytes(), upto, nodes }.encode());
+}
+
+/// Tells lessees what has changed in this turn.
+pub(crate) fn say_leases(book: &mut Book, cx: &mut Context) {
+    for (room, wanted, lessees) in book.changed_leases(cx.config.node) {
+        for (lessee, _) in lessees {
+            say_lease(lessee, &room, UNASKED, &wanted, cx);
+        }
+    }
 }

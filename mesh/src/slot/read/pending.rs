@@ -38,7 +38,9 @@ impl Slots {
             Some(Stream::Asking { .. } | Stream::Following) | None => None,
         };
         if waits_for.is_some_and(|read| !self.readings.contains_key(&read)) {
-            self.ask_again(room);
+            if let Some(follower) = self.slots.follower_mut(room.slot()) {
+                follower.ask_again(room);
+            }
         }
     }
 

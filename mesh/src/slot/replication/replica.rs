@@ -14,6 +14,7 @@ use crate::{
         Slots,
         context::Due,
         election::{Role, Seat, Source},
+        pubsub::say_leases,
     },
     wire::{
         message::Frame,
@@ -159,6 +160,10 @@ impl Slots {
                 owner.send_commit();
             }
         }
-        self.say_leases();
+        for number in self.cx.outputs.take_due(Due::Leases) {
+            let Some(book) = self.slots.book_mut(number) else { continue };
+            self.occupancy.compare(number, book);
+            say_leases(book, &mut self.cx);
+        }
     }
 }

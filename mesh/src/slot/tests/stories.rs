@@ -857,7 +857,8 @@ fn a_question_without_an_answer_does_not_stop_a_stream_that_was_filled_since() {
     };
     // A lane was full: all is asked anew, and this time it is answered.
     let (now, now_ms) = (world.now, world.now_ms);
-    world.nodes[usize::from(follower)].slots.approach(room.slot(), NodeId(0), now);
+    let Slots { slots, terms, cx, .. } = &mut world.nodes[usize::from(follower)].slots;
+    slots.resubscribe(NodeId(0), |slot| slot == room.slot(), terms, now, cx);
     world.pass(Duration::from_secs(4));
     assert_eq!(world.live(follower, &room).len(), before + 1);
     world.nodes[usize::from(follower)].slots.handle_fetched(lost, None, now_ms);

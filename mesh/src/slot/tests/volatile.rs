@@ -206,10 +206,10 @@ fn leases_are_bounded_and_rooms_without_one_go_by_the_owner() {
     }
     assert!(rooms.iter().all(|room| world.live(2, room) == ["x", "x"]));
     let Some(Slot::Follower(follower)) = world.nodes[0].slots.slots.get(room.slot()) else { panic!("not a follower") };
-    assert_eq!(follower.leases.len(), 256);
+    assert_eq!(follower.leases().len(), 256);
     world.pass(Duration::from_secs(40));
     let Some(Slot::Follower(follower)) = world.nodes[0].slots.slots.get(room.slot()) else { panic!("not a follower") };
-    assert!(follower.leases.is_empty(), "leases that ended are kept");
+    assert_eq!(follower.leases().len(), 0, "leases that ended are kept");
     let Some(Slot::Owner(book)) = world.nodes[1].slots.slots.get(room.slot()) else { panic!("not the owner") };
     assert!(book.leases.is_empty(), "an owner remembers lessees for ever");
 }

@@ -16,8 +16,8 @@ type Lessees = SmallVec<[(NodeId, Instant); 2]>;
 #[derive(Debug)]
 pub(crate) struct Granted {
     /// Who wants the room, as all lessees were told.
-    pub(crate) told: Nodes,
-    pub(crate) lessees: Lessees,
+    told: Nodes,
+    lessees: Lessees,
 }
 
 impl Book {
@@ -60,5 +60,16 @@ impl Book {
             granted.lessees.retain(|(_, until)| now < *until);
             !granted.lessees.is_empty()
         });
+    }
+
+    /// Records a lease of `room` for `to`, and returns the nodes that subscribe to the room. Without any there is no lease.
+    pub(crate) fn grant_lease(&mut self, room: &RoomKey, to: NodeId, until: Instant, me: NodeId) -> Option<Nodes> {
+        let wanted = Some(self.wanted_by(room, me)).filter(|wanted| !wanted.is_empty())?;
+        let granted = self.leases.entry(room.clone());
+        // Where others were told something else, they hear of it at the end of the turn.
+        let granted = granted.or_insert_with(|| Granted { told: wanted.clone(), lessees: SmallVec::new() });
+        granted.lessees.retain(|(node, _)| *node != to);
+        granted.lessees.push((to, until));
+        Some(wanted)
     }
 }

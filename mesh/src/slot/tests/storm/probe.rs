@@ -62,7 +62,7 @@ pub(super) fn incomplete(slots: &Slots) -> usize {
     let waits = |room: &&Followed| !room.shards.is_empty() && !room.is_following();
     let rooms = |slot: &Slot| match slot {
         Slot::Owner(_) => 0,
-        Slot::Follower(follower) => follower.rooms.values().filter(waits).count(),
+        Slot::Follower(follower) => follower.rooms().values().filter(waits).count(),
     };
     slots.slots.iter().map(|(_, slot)| slot).map(rooms).sum()
 }

@@ -1,0 +1,70 @@
+//! Converts a slot between its two forms when this node gains or loses ownership.
+//!
+//! Invariant: the clients of this node stay in their rooms, and receive no frame twice.
+
+use std::sync::Arc;
+
+use super::{Follower, room::Followed};
+use crate::{
+    room::RoomKey,
+    slot::{
+        log::{Book, Shards},
+        pubsub::unacked::Queue,
+        read::PendingJoin,
+    },
+    wire::message::Frame,
+};
+
+/// The work that a new owner takes over from its time as a subscriber.
+#[derive(Debug, Default)]
+pub(crate) struct Leftovers {
+    /// Committed frames that members on these shards have not received yet.
+    pub(crate) missed: Vec<(Shards, Arc<Frame>)>,
+    /// Rooms whose members have to be notified of a gap.
+    pub(crate) lost: Vec<RoomKey>,
+    pub(crate) unanswered: Queue,
+    pub(crate) joins: Vec<(RoomKey, PendingJoin)>,
+}
+
+impl Follower {
+    /// Moves this node's members out of the log of a slot that it no longer owns, and drops the other subscribers.
+    pub(crate) fn from_owner(slot: u16, book: &mut Book) -> Follower {
+        let mut follower = Follower::new(slot, None);
+        for (key, room) in book.rooms.iter_mut().filter(|(_, room)| !room.shards.is_empty()) {
+            let mut followed = Followed::new();
+            followed.shards = std::mem::take(&mut room.shards);
+            followed.lineage = Some(book.term.lineage);
+            followed.last = room.last.max(room.delivered);
+            follower.rooms.insert(key.clone(), followed);
+        }
+        book.rooms.values_mut().for_each(|room| room.nodes.clear());
+        book.leases.clear();
+        follower
+    }
+
+    /// Moves this node's members into the log of a slot that it now owns. `forks` means that a new lineage begins.
+    pub(crate) fn into_owner(self, book: &mut Book, forks: bool) -> Leftovers {
+        let (mut missed, mut lost, mut joins) = (Vec::new(), Vec::new(), Vec::new());
+        let lineage = book.term.lineage;
+        for (key, followed) in self.rooms {
+            let room = book.room(&key);
+            room.shards = followed.shards;
+            joins.extend(followed.joins.into_iter().map(|join| (key.clone(), join)));
+            let Some(known) = followed.lineage else { continue };
+            // Members may have had frames that are still in the tail here.
+            room.delivered = if known == lineage { followed.last } else { room.last };
+            if forks {
+                // Nothing of the tail is given to anybody as something new.
+                room.delivered = room.last;
+                lost.push(key);
+            } else if known == lineage && (followed.last >= room.last || room.log.covers(followed.last)) {
+                let frames = room.log.range(followed.last, u64::MAX);
+                missed.extend(frames.cloned().map(|frame| (followed.shards, frame)));
+            } else {
+                room.delivered = room.delivered.max(room.last);
+                lost.push(key);
+            }
+        }
+        Leftovers { missed, lost, unanswered: self.unanswered, joins }
+    }
+}

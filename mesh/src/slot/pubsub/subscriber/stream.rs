@@ -1,0 +1,214 @@
+//! Following: interest said to the owner, its stream checked frame by frame, and what is missing fetched.
+//!
+//! Invariants: the owner's `InterestAck` comes in the same lane as its frames, so what it says and what follows meet
+//! exactly; members see rising `n` without a gap or are told (`Output::Gap`); only the slot's owner is believed.
+
+use std::{sync::Arc, time::Instant};
+
+use super::{
+    Follower,
+    room::{Accepted, Followed, Held, Stream},
+};
+use crate::{
+    NodeId,
+    room::RoomKey,
+    slot::{
+        Found, Stamp,
+        context::Context,
+        log::{Range, RoomFacts},
+        read::PendingJoin,
+    },
+    wire::message::{Control, Frame},
+};
+
+/// The next step after the owner has acknowledged a subscription.
+#[derive(Debug)]
+pub(crate) enum Subscribed {
+    /// The stream is open, and these joins waited for it.
+    Open(Vec<PendingJoin>),
+    /// This range is missing, and has to be fetched from the owner under this id.
+    Missing(u64, Range),
+}
+
+impl Follower {
+    /// Subscribes to `room` for a join. Returns whether the join can be served now; otherwise it waits here for the owner.
+    pub(crate) fn admit(&mut self, room: &RoomKey, join: PendingJoin, now: Instant, cx: &mut Context) -> bool {
+        let followed = self.rooms.entry(room.clone()).or_insert_with(Followed::new);
+        followed.linger_until = None;
+        let minds = !join.checked && join.minds_what_comes(followed.lineage, followed.last);
+        let waits = minds || !followed.is_whole();
+        if waits {
+            self.wait_for_owner(room, join, now, cx);
+        }
+        !waits
+    }
+
+    /// Keeps a join until the owner has said where `room` stands, and asks it, unless it is being asked. Joins that come meanwhile
+    /// and mind what is on its way here share the next question.
+    pub(crate) fn wait_for_owner(&mut self, room: &RoomKey, mut join: PendingJoin, now: Instant, cx: &mut Context) {
+        let Some(followed) = self.rooms.get_mut(room) else { return };
+        let checks = followed.is_following();
+        if checks {
+            followed.stream = Stream::Asking { asked_at: None, whole: true };
+        }
+        if checks || (followed.lineage.is_none() && followed.joins.is_empty()) {
+            self.announce(room, now, cx);
+        }
+        if let Some(followed) = self.rooms.get_mut(room) {
+            join.checked |= followed.was_asked_at(now);
+            followed.joins.push(join);
+        }
+        self.attend(now, cx);
+    }
+
+    /// Says to the owner that this node wants `room`.
+    pub(crate) fn announce(&mut self, room: &RoomKey, now: Instant, cx: &mut Context) {
+        let Some(owner) = self.reachable(cx) else { return };
+        if let Some(Followed { stream: Stream::Asking { asked_at, .. }, .. }) = self.rooms.get_mut(room) {
+            *asked_at = Some(now);
+            cx.send(owner, self.slot, Control::InterestAdd { room: room.as_bytes() }.encode());
+        }
+    }
+
+    /// The owner's answer: the stream of `room` starts here.
+    pub(crate) fn handle_interest_ack(
+        &mut self,
+        from: NodeId,
+        room: &RoomKey,
+        facts: RoomFacts,
+        cx: &mut Context,
+    ) -> Option<Subscribed> {
+        if self.owner != Some(from) {
+            return None;
+        }
+        let Some(followed) = self.rooms.get_mut(room) else {
+            // Everybody left before the answer came.
+            cx.send(from, self.slot, Control::InterestDrop { room: room.as_bytes() }.encode());
+            return None;
+        };
+        if followed.is_following() {
+            return None;
+        }
+        let known = followed.lineage;
+        if known == Some(facts.lineage) && facts.last > followed.last {
+            followed.head = facts.head;
+            let (after, size) = (followed.last, cx.config.limits.kept(room).size);
+            let (upto, of) = (facts.last, facts.lineage);
+            let read = cx.outputs.next_id();
+            followed.stream = Stream::Filling { read, upto, held: Held::default() };
+            return Some(Subscribed::Missing(
+                read,
+                Range { after, upto, of, count: size, newest: true, size, oldest_ms: 0 },
+            ));
+        }
+        if known != Some(facts.lineage) {
+            followed.log.clear();
+        }
+        followed.lineage = Some(facts.lineage);
+        followed.head = facts.head;
+        followed.last = if known == Some(facts.lineage) { followed.last } else { facts.last };
+        followed.stream = Stream::Following;
+        if known.is_some_and(|known| known != facts.lineage) {
+            cx.outputs.gap_at(room, followed.shards, Stamp { lineage: facts.lineage, n: facts.head });
+        }
+        Some(Subscribed::Open(std::mem::take(&mut followed.joins)))
+    }
+
+    /// A frame the owner stamped.
+    pub(crate) fn handle_stamped(&mut self, from: NodeId, frame: &Arc<Frame>, now: Instant, cx: &mut Context) {
+        if self.owner != Some(from) {
+            return;
+        }
+        let Some(followed) = self.rooms.get_mut(&frame.room) else { return };
+        match &mut followed.stream {
+            Stream::Asking { whole: false, .. } => {}
+            Stream::Filling { held, .. } => {
+                if !held.push(frame.clone()) {
+                    self.ask_again_now(&frame.room, now, cx);
+                }
+            }
+            Stream::Following | Stream::Asking { whole: true, .. } => match followed.accept(frame, &cx.config.limits) {
+                Accepted::Next => {
+                    let shards = followed.shards;
+                    cx.outputs.deliver(shards, frame);
+                }
+                Accepted::Repeat => {}
+                Accepted::Gap => self.ask_again_now(&frame.room, now, cx),
+            },
+        }
+    }
+
+    /// The stream of `room` is broken: ask the owner where it stands.
+    pub(crate) fn ask_again_now(&mut self, room: &RoomKey, now: Instant, cx: &mut Context) {
+        self.ask_again(room);
+        self.announce(room, now, cx);
+        self.attend(now, cx);
+    }
+
+    /// Marks the stream of `room` as broken. The next retry subscribes again.
+    pub(crate) fn ask_again(&mut self, room: &RoomKey) {
+        if let Some(followed) = self.rooms.get_mut(room) {
+            followed.stream = Stream::Asking { asked_at: None, whole: false };
+        }
+    }
+
+    /// What was missing, from the owner. Joins wait one tick longer: their turn comes with the next answer.
+    pub(crate) fn handle_filled(
+        &mut self,
+        room: &RoomKey,
+        read: u64,
+        facts: RoomFacts,
+        found: Found,
+        cx: &mut Context,
+    ) {
+        let Some(followed) = self.rooms.get_mut(room) else { return };
+        let Stream::Filling { read: expected, upto, held } = &mut followed.stream else { return };
+        if *expected != read {
+            return;
+        }
+        if followed.lineage != Some(facts.lineage) {
+            return self.ask_again(room);
+        }
+        let (upto, held) = (*upto, std::mem::take(held));
+        let shards = followed.shards;
+        followed.stream = Stream::Following;
+        // What the members get, in order: a frame, or the position behind which something could not be had.
+        let mut news: Vec<Result<Arc<Frame>, u64>> = Vec::new();
+        for frame in found.frames {
+            if frame.n > followed.last {
+                news.extend(followed.skip_to(frame.prev).map(Err));
+                followed.advance(&frame, &cx.config.limits);
+                news.push(Ok(frame));
+            }
+        }
+        news.extend(followed.skip_to(upto).map(Err));
+        let mut broken = false;
+        for frame in held.into_frames() {
+            broken |= frame.prev > followed.last;
+            if !broken && frame.n > followed.last {
+                followed.advance(&frame, &cx.config.limits);
+                news.push(Ok(frame));
+            }
+        }
+        for new in news {
+            match new {
+                Ok(frame) => cx.outputs.deliver(shards, &frame),
+                Err(n) => cx.outputs.gap_at(room, shards, Stamp { lineage: facts.lineage, n }),
+            }
+        }
+        if broken {
+            // What was held has a hole of its own: the owner is asked where it stands, and that is filled too.
+            self.ask_again(room);
+        }
+    }
+
+    /// The last member on `shard` left `room`. Without any members, the subscription lingers for a while.
+    pub(crate) fn leave(&mut self, room: &RoomKey, shard: u8, now: Instant, cx: &mut Context) {
+        let Some(room) = self.rooms.get_mut(room) else { return };
+        room.shards.remove(shard);
+        if room.shards.is_empty() {
+            room.linger_until = Some(now + cx.config.limits.linger);
+            self.attend(now, cx);
+        }
+    }
+}
