@@ -13,17 +13,13 @@
 
 use std::{
     collections::{BTreeMap, HashMap},
-    sync::Arc,
     time::Duration,
 };
 
 use crate::{
     NodeId,
     room::RoomKey,
-    wire::{
-        message::{Frame, Refusal},
-        triple::TermId,
-    },
+    wire::{message::Refusal, triple::TermId},
 };
 
 mod api;
@@ -57,7 +53,7 @@ use pubsub::{Follower, Occupancy, OpenSlots, Slot, count_from};
 use read::{Asker, Reading};
 #[cfg(fuzzing)]
 pub(crate) use replication::assert_one_page;
-use replication::{Offer, Owner, Requests};
+use replication::{Backfill, Owner};
 pub use status::{COPIES, Census, Handover, HandoverWatch};
 
 /// All slots of one shard of one node. See the module.
@@ -66,16 +62,10 @@ pub struct Slots {
     cx: Context,
     /// Other nodes that the seeds name.
     expected_peers: usize,
-    /// Backfill requests to peers, and scans of the own store.
-    requests: Requests,
     moves: Moves,
     dormant: Dormant,
     /// What the previous process saved at its graceful shutdown, until a later term outdates it.
     saved: BTreeMap<u16, Saved>,
-    /// Slots with frames on this node's disk in which it is neither owner nor replica.
-    offers: BTreeMap<u16, Offer>,
-    /// Slots of which this replica's disk may have what the owner lacks, and what is to be written when that is settled.
-    pasts: BTreeMap<u16, Vec<Arc<Frame>>>,
     slots: OpenSlots,
     readings: HashMap<u64, Reading>,
     /// What people of this node asked and nobody answered.
@@ -84,6 +74,7 @@ pub struct Slots {
     next_oseq: u64,
     terms: Terms,
     occupancy: Occupancy,
+    backfill: Backfill,
 }
 
 impl Slots {
@@ -92,16 +83,14 @@ impl Slots {
         let next_oseq = count_from(config.generation);
 
         Slots {
+            backfill: Backfill::default(),
             occupancy: Occupancy::default(),
             terms: Terms::new(config.seed),
             presence: Presence::new(config.node, config.limits.ghost),
             expected_peers: 0,
-            requests: Requests::default(),
             moves: Moves::default(),
             dormant: Dormant::default(),
             saved: BTreeMap::new(),
-            offers: BTreeMap::new(),
-            pasts: BTreeMap::new(),
             slots: OpenSlots::default(),
             readings: HashMap::new(),
             unheard: Vec::new(),

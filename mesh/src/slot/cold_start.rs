@@ -234,7 +234,7 @@ impl Slots {
         let id = TermId { number: proof.highest.max(known) + 1, ..proof.term.id };
         let term = Term { id, parent: proof.term.id, triple: self.seats_for(number, now) };
         self.dormant.remove(number);
-        self.offers.remove(&number);
+        self.backfill.cancel_offer(number);
         book.begin(id);
         self.terms.assume(number, term, Role::Leads(Lead { base: book.n, ..Lead::default() }));
         self.take_over(number, book, None, now, now_ms);

@@ -178,7 +178,8 @@ impl Slots {
             Say::Exists(term) => self.hear(number, from, term, now, now_ms),
             Say::Began { term, from: after, stamped, base } => {
                 self.hear(number, from, term, now, now_ms);
-                if self.meet(number, from, &term, (after, stamped), base) {
+                if self.terms.get_mut(number).is_some_and(|seat| seat.meet(number, from, &term, &mut self.cx)) {
+                    self.backfill.begin_copy(number, term.id, (after, stamped), base, &mut self.terms, &mut self.cx);
                     self.terms.end_handover(number, now, &mut self.cx);
                 }
                 self.handle_shown(number, from, term.id, after, now, now_ms);
@@ -216,14 +217,9 @@ impl Slots {
         let me = self.cx.me();
         let Previous { role, follows, ended, keeps } = self.terms.leave(number, &next, me);
         let missed = role.is_some() && !follows;
-        self.offers.remove(&number);
-        self.requests.cancel(number);
+        self.backfill.end_term(number, next.triple.replica == Some(me));
         self.outdate_saved(number, next.id);
 
-        if next.triple.replica != Some(me) {
-            // Whoever leads now has what waited to be written here.
-            self.pasts.remove(&number);
-        }
         let (book, whole, missing) = match role {
             Some(Role::Leads(lead)) if next.triple.owner == me => {
                 self.terms.assume(number, next, Role::Leads(lead.renewed()));
@@ -306,7 +302,15 @@ impl Slots {
             Transition::Enter(term) => self.enter(number, term, now, now_ms),
             Transition::NewLineage => self.begin_lineage(number, now, now_ms),
             Transition::Reconfigure => self.change_seats(number, now, now_ms),
+            Transition::ContinueMerge => self.merge(number, now, now_ms),
             Transition::AbortMerge => self.stop_merging(number, now, now_ms),
+        }
+    }
+
+    /// The owner has committed the frames up to `n`.
+    fn handle_shown(&mut self, number: u16, from: Life, id: TermId, n: u64, now: Instant, now_ms: u64) {
+        if let Some(seat) = self.terms.get_mut(number).filter(|seat| seat.trusts(from, id)) {
+            seat.note_shown(number, n, &mut self.backfill, now, now_ms, &mut self.cx);
         }
     }
 }

@@ -13,11 +13,11 @@ use std::{sync::Arc, time::Instant};
 use super::{
     Scanned, Slots,
     context::{Due, Scanner},
-    election::{Copy, Hole, Lead, Role},
-    log::{Book, MERGED, Rules, Verdict, Waiter, brought},
+    election::{Lead, Role},
+    log::{MERGED, Rules, Verdict, Waiter, brought},
     pubsub::Slot,
 };
-use crate::wire::message::Frame;
+use crate::{NodeId, wire::message::Frame};
 
 mod merge;
 
@@ -26,7 +26,7 @@ pub(crate) use merge::Merge;
 impl Slots {
     /// Goes on without two votes.
     pub(crate) fn begin_lineage(&mut self, number: u16, now: Instant, now_ms: u64) {
-        self.offers.remove(&number);
+        self.backfill.cancel_offer(number);
         let saved = self.dormant.last_term(number).map(|term| term.id.number);
         let wanted = self.seats_for(number, now);
         let (term, unasked, role) = self.terms.fork(number, saved, wanted, &self.cx);
@@ -36,7 +36,7 @@ impl Slots {
                 (Lead { held, early, finds, recalls, apart, ..Lead::default() }, None)
             }
             Some(Role::Copies(copy)) => {
-                let (whole, finds) = self.take_apart(number, copy);
+                let (whole, finds) = self.backfill.take_apart(number, copy, &mut self.cx);
                 (Lead { finds, ..Lead::default() }, whole)
             }
             Some(Role::Watches(kept)) => (Lead::default(), kept),
@@ -44,7 +44,7 @@ impl Slots {
         };
         let book = book.or(self.take_saved_book(number, now, now_ms));
         self.dormant.remove(number);
-        self.requests.cancel(number);
+        self.backfill.cancel_request(number);
         let mut reads = lead.recalls;
         self.terms.assume(number, term, Role::Leads(Lead { recalls: true, unasked, ..lead }));
 
@@ -76,20 +76,6 @@ impl Slots {
         if !reads {
             self.end_recall(number, now, now_ms);
         }
-    }
-
-    /// A copy that has all up to its end goes on as it is; of another one there are frames.
-    fn take_apart(&mut self, number: u16, copy: Copy) -> (Option<Book>, Vec<Arc<Frame>>) {
-        let mut held = self.pasts.remove(&number).unwrap_or_default();
-        let Some(book) = copy.book else { return (None, held) };
-        self.cx.disk.note_head(number, book.n);
-        if copy.hole == Hole::Closed {
-            return (Some(book), held);
-        }
-        held.extend(book.into_frames());
-        held.sort_unstable_by_key(|frame| frame.n);
-        held.dedup_by_key(|frame| frame.n);
-        (None, held)
     }
 
     /// What members here were shown by an owner that is gone.
@@ -141,5 +127,46 @@ impl Slots {
         }
         self.publish_held(number, now, now_ms);
         self.release_tail(number, now_ms);
+    }
+
+    /// Goes on with what is being brought over.
+    pub(crate) fn merge(&mut self, number: u16, now: Instant, now_ms: u64) {
+        let Some(lead) = self.terms.lead_mut(number) else {
+            return self.backfill.continue_merge(number, &mut self.terms, &mut self.cx);
+        };
+        if let Some(merge) = &mut lead.merge
+            && merge.advance(number, &mut self.cx)
+        {
+            let into = merge.target();
+            // All of it is there now, under other names.
+            self.cx.disk.forget(number, &mut self.cx.outputs);
+            self.enter(number, into, now, now_ms);
+        }
+    }
+
+    pub(crate) fn stop_merging(&mut self, number: u16, now: Instant, now_ms: u64) {
+        if let Some(lead) = self.terms.lead_mut(number) {
+            lead.merge = None;
+        }
+        self.publish_held(number, now, now_ms);
+        self.release_tail(number, now_ms);
+    }
+
+    /// A part of what this node stored of the slot.
+    pub(crate) fn handle_merge_scanned(&mut self, number: u16, scanned: Option<Scanned>, now: Instant, now_ms: u64) {
+        let Some(merge) = self.backfill.merging(number, &mut self.terms) else { return };
+        let was_read = scanned.is_some();
+        merge.add_page(scanned, self.slots.book(number), now_ms, &self.cx);
+        if was_read {
+            self.merge(number, now, now_ms);
+        }
+    }
+
+    /// The owner of the continuing lineage has accepted a frame of a merge.
+    pub(crate) fn handle_merged(&mut self, number: u16, from: NodeId, oseq: u64, now: Instant, now_ms: u64) {
+        if self.backfill.merging(number, &mut self.terms).is_some_and(|merge| merge.acknowledge(from, oseq)) {
+            self.cx.stats.progress.advance();
+            self.merge(number, now, now_ms);
+        }
     }
 }

@@ -13,6 +13,7 @@ use super::{
     context::Outputs,
     log::{Book, Range, Reply, RoomFacts, UNREACHABLE, assemble, from_memory},
     pubsub::{Slot, Subscribed},
+    replication::serve_page,
 };
 use crate::{
     NodeId,
@@ -173,7 +174,9 @@ impl Slots {
                 })
             }
             Ok(Request::Presence { room }) => return self.handle_presence_request(request, room),
-            Ok(Request::Copy { slot, after }) => return self.handle_copy_request(request, slot, after),
+            Ok(Request::Copy { slot, after }) => {
+                return serve_page(request, slot, after, &mut self.backfill, &self.slots, &mut self.terms, &mut self.cx);
+            }
             Ok(Request::Seats { slot }) => {
                 return self.cx.outputs.respond(request, self.seats(slot).encode());
             }
@@ -222,7 +225,7 @@ impl Slots {
     /// The owner's answer; `None` = it could not be asked.
     pub fn handle_fetched(&mut self, read: u64, body: Option<Bytes>, now_ms: u64) {
         if let Some(now) = self.cx.timers.now()
-            && self.handle_copied(read, body.as_ref(), now, now_ms)
+            && self.backfill.handle_copied(read, body.as_ref(), now, &mut self.terms, &mut self.cx)
         {
             return;
         }

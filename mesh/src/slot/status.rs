@@ -89,7 +89,7 @@ impl Slots {
                 Role::Leads(_) => !self.terms.has_replica_in_sync(*number, &self.cx) || replica.is_some_and(is_leaving),
                 // A former replica keeps its copy until the new one is in sync.
                 Role::Copies(_) | Role::Watches(Some(_)) => {
-                    self.cx.liveness.is_gone(owner) || is_leaving(owner) || self.pasts.contains_key(number)
+                    self.cx.liveness.is_gone(owner) || is_leaving(owner) || self.backfill.has_past(*number)
                 }
                 Role::Watches(None) => continue,
             };

@@ -5,8 +5,17 @@
 
 use std::time::Instant;
 
-use super::{Slots, context::lane_of};
-use crate::wire::message::Control;
+use super::{
+    Scanned, Slots,
+    context::{Due, Scanner, lane_of},
+    election::Role,
+    pubsub::say_leases,
+    replication::serve_scanned,
+};
+use crate::wire::{
+    message::Control,
+    triple::{Life, Say, TermId},
+};
 
 impl Slots {
     /// When `handle_timeout` wants to be called.
@@ -54,5 +63,77 @@ impl Slots {
             self.terms.say_terms(node, |number| lane_of(number) == lane, &mut self.cx);
             self.advertise(node, |number| lane_of(number) == lane);
         }
+    }
+
+    /// The store's reply to `Output::Scan`; `None` = it could not read.
+    pub fn handle_scanned(&mut self, scan: u64, scanned: Option<Scanned>, now: Instant, now_ms: u64) {
+        match self.cx.scans.finish(scan) {
+            Some(Scanner::Peer(request, slot)) => serve_scanned(request, slot, scanned, &mut self.cx),
+            Some(Scanner::Merge(number)) => self.handle_merge_scanned(number, scanned, now, now_ms),
+            Some(Scanner::Recall(number)) => self.handle_recalled(number, scanned, now, now_ms),
+            None => {}
+        }
+    }
+
+    /// Says what a turn has brought: acks to owners, to replicas what was shown, and to lessees who wants their rooms.
+    pub(crate) fn say_due(&mut self) {
+        let (mut acks, shown) = (self.cx.outputs.take_due(Due::Ack), self.cx.outputs.take_due(Due::Commit));
+        if self.cx.stores.has_acks_to_release() {
+            acks.append(&mut self.cx.stores.release_acks());
+        }
+        for number in acks {
+            if let Some(seat) = self.terms.get_mut(number) {
+                seat.send_ack(number, &mut self.cx);
+            }
+        }
+        for number in shown {
+            if let Some(mut owner) = self.owner(number) {
+                owner.send_commit();
+            }
+        }
+        for number in self.cx.outputs.take_due(Due::Leases) {
+            let Some(book) = self.slots.book_mut(number) else { continue };
+            self.occupancy.compare(number, book);
+            say_leases(book, &mut self.cx);
+        }
+    }
+
+    /// The replica holds frames, or the witness knows us.
+    pub(crate) fn handle_ack(
+        &mut self,
+        number: u16,
+        from: Life,
+        id: TermId,
+        (n, whole): (Option<u64>, bool),
+        now: Instant,
+        now_ms: u64,
+    ) {
+        let Some(seat) = self.terms.get_mut(number) else { return };
+        let term = seat.term;
+        if term.id != id {
+            // It missed something.
+            return self.cx.say(number, from, Say::Exists(term));
+        }
+        if let Role::Watches(kept) = &mut seat.role {
+            // Once the new replica has all, nobody needs what we had as the replica before it.
+            let released = whole && term.triple.replica == Some(from);
+            return *kept = kept.take().filter(|_| !released);
+        }
+        let Some(caught_up) = self.owner(number).and_then(|mut owner| owner.record_ack(from, n, whole)) else { return };
+        self.flush(number, now_ms);
+        if caught_up {
+            self.continue_moves(number, now, now_ms);
+        }
+    }
+
+    /// The store's reply to [`Effect::Confirm`].
+    pub fn handle_confirmed(&mut self, slot: u16, id: u64, durable: bool) {
+        self.backfill.handle_confirmed(slot, id, durable, &mut self.terms, &mut self.cx);
+    }
+
+    /// The running store lost an unknown part of its content. Replicas here fetch their slots again, and owners hand theirs
+    /// over to a replica that is in sync.
+    pub fn handle_store_loss(&mut self) {
+        self.backfill.handle_store_loss(&mut self.terms, &mut self.cx);
     }
 }

@@ -7,9 +7,10 @@ use std::time::{Duration, Instant};
 use super::{
     moves::REPLICA_SILENT,
     term_state::{Hole, Role, Source},
+    terms::Transition,
 };
 use crate::{
-    slot::{Slots, context::Due},
+    slot::{Slots, context::Due, replication::accept_store_loss},
     wire::triple::{Life, Triple},
 };
 
@@ -42,7 +43,7 @@ impl Slots {
         for number in unled {
             self.open_or_follow(number);
         }
-        self.ask_for_copies();
+        self.backfill.ask_for_copies(&self.terms, &mut self.cx);
         self.give_up_askers(now);
         self.ask_unheard(now, now_ms);
         self.cx.timers.end_tick();
@@ -77,7 +78,7 @@ impl Slots {
                 if gone && self.terms.is_ownerless(number, &self.cx) && self.note_own_holding(number) {
                     self.send_holding(&self.cx.current_peers(), number);
                 }
-                self.tend_offer(number, owner, now, now_ms);
+                self.backfill.tend_offer(number, owner, now, &mut self.terms, &mut self.cx);
             }
         }
     }
@@ -86,8 +87,10 @@ impl Slots {
         let other = self.terms.rival(number).map(|foreign| foreign.triple.owner);
         let Some(seat) = self.terms.get_mut(number) else { return };
         let (term, voted) = (seat.term, seat.voted);
-        if seat.lead().is_some_and(|lead| lead.merge.is_some()) {
-            return self.merge_again(number, now, now_ms);
+        if let Some(merge) = seat.lead_mut().and_then(|lead| lead.merge.as_mut()) {
+            let step =
+                if merge.retry(number, &mut self.cx) { Transition::ContinueMerge } else { Transition::AbortMerge };
+            return self.apply(number, step, now, now_ms);
         }
         let Some(lead) = seat.lead_mut() else { return };
         // While the lane is full, the frames may still be in it.
@@ -113,7 +116,7 @@ impl Slots {
             self.owner(number).into_iter().for_each(|mut owner| owner.send_tail());
         }
         if term.triple.replica.is_none() {
-            self.accept_store_loss(number);
+            accept_store_loss(number, &self.slots, &mut self.cx);
         }
         if let Some((_, since)) = voted {
             let nobody = term.triple.members().all(|life| life == self.cx.me() || self.cx.liveness.is_gone(life));
@@ -140,19 +143,19 @@ impl Slots {
             self.cx.outputs.schedule(Due::Ack, number);
         }
         if !copy.is_in_sync() {
-            self.continue_copy(number);
+            self.backfill.continue_copy(number, &mut self.terms, &mut self.cx);
         }
         let Triple { owner, witness, .. } = term.triple;
         if !self.cx.liveness.is_silent(owner, OWNER_SILENT, now) {
             // Frames that only this disk has are sent to the owner first, so such a backfill cannot stay with the witness.
             let witness_serves = from_witness
-                && !self.pasts.contains_key(&number)
+                && !self.backfill.has_past(number)
                 && witness.is_some_and(|witness| !self.cx.liveness.is_silent(witness, OWNER_SILENT, now));
             if !witness_serves {
-                self.turn_to(number, Source::Owner);
+                self.backfill.turn_to(number, Source::Owner, &mut self.terms);
             }
-            self.bound_held(number);
-            self.merge_again(number, now, now_ms);
+            self.backfill.bound_held(number, &mut self.terms);
+            self.backfill.retry_merge(number, &mut self.terms, &mut self.cx);
             if voted.is_some() {
                 self.terms.say_ask(number, &mut self.cx);
             }
@@ -202,7 +205,7 @@ impl Slots {
             );
             self.apply(number, transition, now, now_ms);
         } else if lacks && source == Source::Owner {
-            self.turn_to(number, Source::Witness);
+            self.backfill.turn_to(number, Source::Witness, &mut self.terms);
         }
         !met || (lacks && source != Source::Nobody)
     }

@@ -52,6 +52,8 @@ pub(crate) enum Transition {
     NewLineage,
     /// The owner is healthy, and may change its replica set.
     Reconfigure,
+    /// The owner's merge can take its next step.
+    ContinueMerge,
     /// The target of the owner's merge is gone: take publishes again.
     AbortMerge,
 }

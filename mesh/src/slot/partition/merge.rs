@@ -8,16 +8,17 @@
 //! Invariants: nobody leaves a lineage with frames that the other lacks, also those of lineages that ended before; who gives way neither stamps nor shows; both sides
 //! judge alike who stays (`Term::outranks`), by what the question says and not by what was heard before.
 
-use std::{
-    collections::{BTreeMap, HashSet, VecDeque},
-    time::Instant,
-};
+use std::collections::{BTreeMap, HashSet, VecDeque};
 
 use crate::{
     NodeId,
-    slot::{Scanned, Slots, context::Scanner, election::Role, log::brought, pubsub::Slot},
+    slot::{
+        Scanned,
+        context::{Context, Scanner},
+        log::{Book, brought},
+    },
     wire::{
-        message::{FLAG_PAST, Frame, Refusal},
+        message::{FLAG_PAST, Frame},
         triple::{Known, Term},
     },
 };
@@ -77,131 +78,89 @@ impl Merge {
         let later = self.into.id.lineage == term.id.lineage && self.into.id.number < term.id.number;
         later && self.into.triple.owner != term.triple.owner
     }
-}
 
-impl Slots {
-    fn merging(&mut self, number: u16) -> Option<&mut Merge> {
-        match &mut self.terms.get_mut(number)?.role {
-            Role::Leads(lead) => lead.merge.as_mut(),
-            Role::Copies(copy) => copy.brings.as_deref_mut(),
-            Role::Watches(_) => self.offers.get_mut(&number)?.brings.as_mut(),
-        }
+    /// The term that the frames are sent to.
+    pub(crate) fn target(&self) -> Term {
+        self.into
     }
 
-    /// Goes on with what is being brought over.
-    pub(crate) fn merge(&mut self, number: u16, now: Instant, now_ms: u64) {
-        let Some(into) = self.merging(number).map(|merge| merge.into) else { return };
-        let has_room = self.cx.pace.has_room(into.triple.owner.node, number);
-        let Some(merge) = self.merging(number) else { return };
-        let mut batch = Vec::new();
-        let mut bytes: usize = merge.sent.values().map(|frame| frame.payload.len()).sum();
+    /// Sends as many frames as the window allows, and reads the next page of the store. Returns whether the merge is complete.
+    pub(crate) fn advance(&mut self, number: u16, cx: &mut Context) -> bool {
+        let to = self.into.triple.owner.node;
+        let has_room = cx.pace.has_room(to, number);
+        let mut bytes: usize = self.sent.values().map(|frame| frame.payload.len()).sum();
         while has_room
-            && merge.sent.len() < WINDOW
+            && self.sent.len() < WINDOW
             && bytes < WINDOW_BYTES
-            && let Some(frame) = merge.waiting.pop_front()
+            && let Some(frame) = self.waiting.pop_front()
         {
             bytes += frame.payload.len();
-            let before = merge.sent.last_key_value().map_or(0, |(oseq, _)| *oseq);
-            batch.push(Frame { prev: before, ..frame.clone() }.encode());
-            merge.sent.insert(frame.origin.oseq, frame);
+            let before = self.sent.last_key_value().map_or(0, |(oseq, _)| *oseq);
+            cx.send(to, number, Frame { prev: before, ..frame.clone() }.encode());
+            self.sent.insert(frame.origin.oseq, frame);
         }
-        let read_on = merge.after.filter(|_| !merge.reading && merge.waiting.is_empty());
-        merge.reading |= read_on.is_some();
-        let done = merge.after.is_none() && merge.waiting.is_empty() && merge.sent.is_empty();
-        for frame in batch {
-            self.cx.send(into.triple.owner.node, number, frame);
+        if let Some(after) = self.after.filter(|_| !self.reading && self.waiting.is_empty()) {
+            self.reading = true;
+            cx.scans.start(number, after, Scanner::Merge(number), &mut cx.outputs);
         }
-        if let Some(after) = read_on {
-            self.cx.scans.start(number, after, Scanner::Merge(number), &mut self.cx.outputs);
-        }
-        if done && self.terms.get(number).is_some_and(|seat| seat.lead().is_none()) {
-            self.write_anew(number);
-        } else if done {
-            // All of it is there now, under other names.
-            self.cx.disk.forget(number, &mut self.cx.outputs);
-            self.enter(number, into, now, now_ms);
-        }
+        self.after.is_none() && self.waiting.is_empty() && self.sent.is_empty()
     }
 
-    pub(crate) fn stop_merging(&mut self, number: u16, now: Instant, now_ms: u64) {
-        if let Some(lead) = self.terms.lead_mut(number) {
-            lead.merge = None;
+    /// Resends the unacknowledged frames if nothing has moved since the last tick. Returns `false` if the target is gone.
+    pub(crate) fn retry(&mut self, number: u16, cx: &mut Context) -> bool {
+        let to = self.into.triple.owner;
+        if cx.liveness.is_gone(to) {
+            return false;
         }
-        self.publish_held(number, now, now_ms);
-        self.release_tail(number, now_ms);
-    }
-
-    /// Looks whether anything was lost on the way, or the other side is gone.
-    pub(crate) fn merge_again(&mut self, number: u16, now: Instant, now_ms: u64) {
-        let Some(into) = self.merging(number).map(|merge| merge.into) else { return };
-        if self.cx.liveness.is_gone(into.triple.owner) {
-            return self.stop_merging(number, now, now_ms);
-        }
-        let has_room = self.cx.pace.has_room(into.triple.owner.node, number);
-        let Some(merge) = self.merging(number) else { return };
-        let progress = merge.sent.len() + merge.waiting.len();
-        let stands = std::mem::replace(&mut merge.looked, progress) == progress;
-        let mut again = Vec::new();
-        if stands && has_room {
+        let progress = self.sent.len() + self.waiting.len();
+        let stands = std::mem::replace(&mut self.looked, progress) == progress;
+        if stands && cx.pace.has_room(to.node, number) {
             let mut before = 0;
-            for (oseq, frame) in &merge.sent {
-                again.push(Frame { prev: before, ..frame.clone() }.encode());
+            for (oseq, frame) in &self.sent {
+                cx.send(to.node, number, Frame { prev: before, ..frame.clone() }.encode());
                 before = *oseq;
             }
         }
-        for frame in again {
-            self.cx.send(into.triple.owner.node, number, frame);
-        }
-        self.merge(number, now, now_ms);
+        true
     }
 
-    /// A part of what this node stored of the slot.
-    pub(crate) fn handle_merge_scanned(&mut self, number: u16, scanned: Option<Scanned>, now: Instant, now_ms: u64) {
-        let (me, limits) = (self.cx.me(), self.cx.config.limits.clone());
-        let Some(into) = self.merging(number).map(|merge| merge.into.id.lineage) else { return };
-        let (parted, settled, inherited) = match self.slots.get(number) {
-            Some(Slot::Owner(book)) => (book.parted, book.settled_by(into), book.inherited()),
+    /// Records that `from` has accepted a frame. Returns `false` if that node is not the target.
+    pub(crate) fn acknowledge(&mut self, from: NodeId, oseq: u64) -> bool {
+        let is_target = self.into.triple.owner.node == from;
+        if is_target {
+            self.sent.remove(&oseq);
+        }
+        is_target
+    }
+
+    /// Queues those frames of a stored page that the target lacks. `book` is the slot's log if this node owns it.
+    pub(crate) fn add_page(&mut self, scanned: Option<Scanned>, book: Option<&Book>, now_ms: u64, cx: &Context) {
+        let (me, limits) = (cx.me(), &cx.config.limits);
+
+        let (parted, settled, inherited) = match book {
+            Some(book) => (book.parted, book.settled_by(self.into.id.lineage), book.inherited()),
             // A replica's disk: whoever was shown that may be anywhere.
-            Some(Slot::Follower(_)) | None => (u64::MAX, HashSet::new(), Vec::new()),
+            None => (u64::MAX, HashSet::new(), Vec::new()),
         };
-        let Some(merge) = self.merging(number) else { return };
-        merge.reading = false;
+
+        self.reading = false;
         // A scan that failed is repeated at the next tick: the disk is forgotten afterwards, and may hold the last copy.
         if let Some(Scanned { frames, next }) = scanned {
-            merge.after = Some(next).filter(|next| *next != 0);
+            self.after = Some(next).filter(|next| *next != 0);
             let last = if next == 0 { inherited } else { Vec::new() };
             for frame in frames.into_iter().chain(last) {
                 // Counted whether it is brought or not: whoever it is brought to, it has one name.
-                merge.read += 1;
+                self.read += 1;
                 let (n, kept) = (frame.n, limits.kept(&frame.room));
-                if merge.is_there(&frame) || kept.size == 0 || frame.time_ms < kept.oldest_ms(now_ms) {
+                if self.is_there(&frame) || kept.size == 0 || frame.time_ms < kept.oldest_ms(now_ms) {
                     continue;
                 }
-                let mut frame = brought(&frame, me, merge.base + merge.read, frame.n <= parted);
+                let mut frame = brought(&frame, me, self.base + self.read, frame.n <= parted);
                 if settled.contains(&n) && now_ms.saturating_sub(frame.time_ms) < SETTLED_MS {
                     frame.flags &= !FLAG_PAST;
                 }
-                merge.waiting.push_back(frame);
+                self.waiting.push_back(frame);
             }
-            self.merge(number, now, now_ms);
-        }
-    }
-
-    /// The owner that stays has taken a frame, or will not.
-    pub(crate) fn handle_merged(
-        &mut self,
-        number: u16,
-        from: NodeId,
-        oseq: u64,
-        refused: Option<Refusal>,
-        now: Instant,
-        now_ms: u64,
-    ) {
-        let Some(merge) = self.merging(number).filter(|merge| merge.into.triple.owner.node == from) else { return };
-        if refused.is_none() {
-            merge.sent.remove(&oseq);
-            self.cx.stats.progress.advance();
-            self.merge(number, now, now_ms);
         }
     }
 }

@@ -55,7 +55,9 @@ impl Slots {
                 Ok(())
             }
             LaneMessage::Keep(term, frame) => {
-                self.handle_keep(from, term, frame, bytes.clone());
+                if let Some(seat) = self.terms.get_mut(frame.slot) {
+                    seat.handle_keep(from, term, frame, bytes.clone(), &mut self.cx);
+                }
                 Ok(())
             }
             LaneMessage::Control(control) => self.handle_control(from, control, now, now_ms),
@@ -78,11 +80,10 @@ impl Slots {
                 self.handle_interest_ack(from, &key(room)?, facts, now, now_ms);
             }
             Control::Published { slot, shard: MERGED, oseq, .. } => {
-                self.handle_merged(slot, from, oseq, None, now, now_ms);
+                self.handle_merged(slot, from, oseq, now, now_ms);
             }
-            Control::Refused { slot, shard: MERGED, oseq, why } => {
-                self.handle_merged(slot, from, oseq, Some(why), now, now_ms);
-            }
+            // The merge sends the frame again.
+            Control::Refused { shard: MERGED, .. } => {}
             Control::Published { slot, oseq, lineage, n, shard: _ } => {
                 self.slots.handle_published(from, slot, oseq, Ok(Stamp { lineage, n }), &mut self.cx);
             }

@@ -6,19 +6,19 @@
 //! Invariants: the replica requests pages only as fast as its store writes them (`stores`); a request that fails is repeated at
 //! the next tick; the replica reports that it is in sync only after its store has confirmed the last page.
 
-use std::time::Instant;
+use std::{collections::BTreeMap, sync::Arc, time::Instant};
 
 use bytes::Bytes;
 
 use crate::{
     NodeId,
     slot::{
-        Effect, Scanned, Slots,
-        context::Due,
-        election::{Copy, Durability, Hole, Role, Seat, Source},
+        Effect, Scanned,
+        context::{Context, Due},
+        election::{Copy, Durability, Hole, Role, Seat, Source, Terms},
         log::Book,
     },
-    wire::{request::Request, triple::TermId},
+    wire::{message::Frame, request::Request, triple::TermId},
 };
 
 mod offer;
@@ -27,20 +27,47 @@ mod past;
 mod requests;
 mod source;
 
-pub(crate) use offer::Offer;
+use offer::Offer;
 #[cfg(fuzzing)]
 pub(crate) use page::assert_one_page;
 use page::{Page, PageRequest};
 pub(crate) use page::{RoomsPage, put_frame, take_frame};
-pub(crate) use requests::Requests;
-use requests::Running;
+use requests::{Requests, Running};
 use source::REFUSED;
+pub(crate) use source::{accept_store_loss, serve_page, serve_scanned};
 
-impl Slots {
+/// The transfers of history between this node's store and the owners of its slots.
+#[derive(Debug, Default)]
+pub(crate) struct Backfill {
+    requests: Requests,
+    /// Slots with frames on this node's disk in which it is neither owner nor replica.
+    offers: BTreeMap<u16, Offer>,
+    /// Slots of which this replica's disk may have what the owner lacks, and what is to be written when that is settled.
+    pasts: BTreeMap<u16, Vec<Arc<Frame>>>,
+}
+
+/// The node that a replica fetches its pages from.
+fn source_of(seat: &Seat, copy: &Copy) -> Option<NodeId> {
+    match copy.source {
+        Source::Owner => Some(seat.term.triple.owner.node),
+        Source::Witness => seat.term.triple.witness.map(|witness| witness.node),
+        Source::Nobody => None,
+    }
+}
+
+impl Backfill {
     /// The replica meets the owner of its term, who has committed up to `at`, a frame and the term that stamped it. The replica
     /// keeps its book if that agrees with the owner's, and otherwise starts an empty one behind that frame.
-    pub(crate) fn begin_copy(&mut self, number: u16, term: TermId, at: (u64, TermId), base: u64) {
-        let Some(copy) = self.terms.copy_mut(number) else { return };
+    pub(crate) fn begin_copy(
+        &mut self,
+        number: u16,
+        term: TermId,
+        at: (u64, TermId),
+        base: u64,
+        terms: &mut Terms,
+        cx: &mut Context,
+    ) {
+        let Some(copy) = terms.copy_mut(number) else { return };
         (copy.met, copy.base) = (true, base.max(at.0));
         // The book may go on behind that frame, but only in the owner's lineage.
         let goes_on = |book: &Book| book.starts.of(book.n).is_some_and(|last| last.lineage == term.lineage);
@@ -49,9 +76,9 @@ impl Slots {
         if let Some(book) = copy.book.as_mut().filter(|book| agrees(book)) {
             let before = std::mem::replace(&mut book.term, term).lineage;
             if !self.pasts.contains_key(&number) {
-                let complete = copy.hole == Hole::Closed && self.cx.disk.complete_log(number) == Some(before);
-                let hole = (!complete).then(|| self.cx.disk.prefix(number, before).unwrap_or(0));
-                self.cx.disk.mark(number, term.lineage, hole, &mut self.cx.outputs);
+                let complete = copy.hole == Hole::Closed && cx.disk.complete_log(number) == Some(before);
+                let hole = (!complete).then(|| cx.disk.prefix(number, before).unwrap_or(0));
+                cx.disk.mark(number, term.lineage, hole, &mut cx.outputs);
             }
             if copy.hole != Hole::Closed {
                 // The backfill continues, perhaps from another owner.
@@ -61,33 +88,25 @@ impl Slots {
             (copy.book, copy.whole, copy.fence) = (Some(Book::new(term, at.0, at.1)), false, at.0);
             copy.restart();
             self.pasts.remove(&number);
-            if self.cx.disk.prefix(number, term.lineage).is_none() && self.cx.disk.holds(number) {
+            if cx.disk.prefix(number, term.lineage).is_none() && cx.disk.holds(number) {
                 // The owner may lack some of these frames.
                 self.pasts.insert(number, Vec::new());
             } else if at.0 == 0 {
                 // The slot is new: all its frames arrive in the lane.
                 copy.hole = Hole::Closed;
-                self.cx.disk.mark(number, term.lineage, None, &mut self.cx.outputs);
+                cx.disk.mark(number, term.lineage, None, &mut cx.outputs);
             } else {
-                self.open_hole(number);
+                open_hole(number, terms, cx);
             }
         }
-        self.continue_copy(number);
-        self.ask_for_copies();
-    }
-
-    /// Marks a replica's disk as incomplete behind its prefix of the log. This must precede the append of newer frames.
-    fn open_hole(&mut self, number: u16) {
-        if let Some(Seat { term, role: Role::Copies(_), .. }) = self.terms.get(number) {
-            let prefix = self.cx.disk.prefix(number, term.id.lineage).unwrap_or(0);
-            self.cx.disk.mark(number, term.id.lineage, Some(prefix), &mut self.cx.outputs);
-        }
+        self.continue_copy(number, terms, cx);
+        self.ask_for_copies(terms, cx);
     }
 
     /// Takes the next step of a replica that is not in sync: queues a request for a page, or has the store confirm the copy.
-    pub(crate) fn continue_copy(&mut self, number: u16) {
-        let Some(copy) = self.terms.copy_mut(number).filter(|copy| copy.met) else { return };
-        if let (Hole::Closed, false, Some(book)) = (&copy.hole, self.cx.disk.is_complete(number), &copy.book) {
+    pub(crate) fn continue_copy(&mut self, number: u16, terms: &mut Terms, cx: &mut Context) {
+        let Some(copy) = terms.copy_mut(number).filter(|copy| copy.met) else { return };
+        if let (Hole::Closed, false, Some(book)) = (&copy.hole, cx.disk.is_complete(number), &copy.book) {
             // The store lost frames that it had.
             copy.fence = book.shown;
             copy.restart();
@@ -96,50 +115,17 @@ impl Slots {
         if copy.hole.asks() {
             self.requests.want(number);
         } else if copy.hole == Hole::Closed && copy.durability == Durability::Unknown {
-            let id = self.cx.outputs.next_id();
+            let id = cx.outputs.next_id();
             copy.durability = Durability::Requested(id);
-            self.cx.outputs.push(Effect::Confirm { slot: number, id });
-        }
-    }
-
-    /// The store's reply to [`Effect::Confirm`].
-    pub fn handle_confirmed(&mut self, slot: u16, id: u64, durable: bool) {
-        let copy = self.terms.copy_mut(slot);
-        if let Some(copy) = copy.filter(|copy| copy.durability == Durability::Requested(id)) {
-            copy.durability = if durable { Durability::Confirmed } else { Durability::Unknown };
-            if durable {
-                self.cx.outputs.schedule(Due::Ack, slot);
-            }
-        }
-        // The store has just emptied its queue.
-        self.ask_for_copies();
-    }
-
-    /// The running store lost an unknown part of its content. Replicas here fetch their slots again, and owners hand theirs
-    /// over to a replica that is in sync.
-    pub fn handle_store_loss(&mut self) {
-        self.cx.disk.lose(&mut self.cx.outputs);
-        let copies = self.terms.iter().filter(|(_, seat)| matches!(seat.role, Role::Copies(_)));
-        for number in copies.map(|(number, _)| *number).collect::<Vec<_>>() {
-            self.requests.cancel(number);
-            if let Some(copy) = self.terms.copy_mut(number)
-                && let Some(book) = &copy.book
-            {
-                // Frames that arrived in the lane may be lost too.
-                copy.fence = book.shown;
-                if matches!(copy.hole, Hole::Disk(_)) {
-                    copy.restart();
-                }
-            }
-            self.continue_copy(number);
-            self.cx.outputs.schedule(Due::Ack, number);
+            cx.outputs.push(Effect::Confirm { slot: number, id });
         }
     }
 
     /// Sends requests for the waiting slots, as many as the store has room for.
-    pub(crate) fn ask_for_copies(&mut self) {
-        while let Some(slot) = self.requests.next(self.cx.stores.backfill_window()) {
-            let Some((from, page)) = self.next_page(slot).filter(|(from, _)| self.cx.liveness.is_linked(*from)) else {
+    pub(crate) fn ask_for_copies(&mut self, terms: &Terms, cx: &mut Context) {
+        while let Some(slot) = self.requests.next(cx.stores.backfill_window()) {
+            let Some((from, page)) = self.next_page(slot, terms, cx).filter(|(from, _)| cx.liveness.is_linked(*from))
+            else {
                 continue;
             };
             let request = match page.hole {
@@ -149,14 +135,14 @@ impl Slots {
                 }
                 Hole::Brought | Hole::Closed => continue,
             };
-            let id = self.cx.outputs.fetch(from, request);
-            self.requests.start(id, Running { slot, hole: page.hole, by_offset: self.cx.stores.is_current(from) });
+            let id = cx.outputs.fetch(from, request);
+            self.requests.start(id, Running { slot, hole: page.hole, by_offset: cx.stores.is_current(from) });
         }
     }
 
     /// The page that the slot needs next, and the node that has it.
-    fn next_page(&self, number: u16) -> Option<(NodeId, PageRequest)> {
-        let seat = self.terms.get(number)?;
+    pub(crate) fn next_page(&self, number: u16, terms: &Terms, cx: &Context) -> Option<(NodeId, PageRequest)> {
+        let seat = terms.get(number)?;
         let Role::Copies(copy) = &seat.role else {
             let hole = self.offers.get(&number)?.hole.clone();
             return Some((seat.term.triple.owner.node, PageRequest { hole, fence: (0, TermId::default()), since: 0 }));
@@ -165,20 +151,13 @@ impl Slots {
         let fence = (copy.fence, book.starts.of(copy.fence).unwrap_or_default());
         Some((
             source_of(seat, copy)?,
-            PageRequest { hole: copy.hole.clone(), fence, since: self.backfill_since(number) },
+            PageRequest { hole: copy.hole.clone(), fence, since: backfill_since(number, terms, cx) },
         ))
     }
 
-    /// The offset after which a replica needs the frames of its source.
-    fn backfill_since(&self, number: u16) -> u64 {
-        let Some(seat @ Seat { role: Role::Copies(copy), .. }) = self.terms.get(number) else { return 0 };
-        let by_offset = source_of(seat, copy).is_some_and(|source| self.cx.stores.is_current(source));
-        self.cx.disk.prefix(number, seat.term.id.lineage).filter(|_| by_offset).unwrap_or(0)
-    }
-
     /// The source of the pages so far is silent or refuses: the backfill starts again with another.
-    pub(crate) fn turn_to(&mut self, number: u16, source: Source) {
-        let Some(copy) = self.terms.copy_mut(number) else { return };
+    pub(crate) fn turn_to(&mut self, number: u16, source: Source, terms: &mut Terms) {
+        let Some(copy) = terms.copy_mut(number) else { return };
         if copy.source != source && copy.hole != Hole::Closed {
             copy.restart();
             self.requests.cancel(number);
@@ -188,39 +167,53 @@ impl Slots {
     }
 
     /// The reply to a request; `false` if that was no backfill request.
-    pub(crate) fn handle_copied(&mut self, read: u64, body: Option<&Bytes>, now: Instant, now_ms: u64) -> bool {
+    pub(crate) fn handle_copied(
+        &mut self,
+        read: u64,
+        body: Option<&Bytes>,
+        now: Instant,
+        terms: &mut Terms,
+        cx: &mut Context,
+    ) -> bool {
         let Some(request) = self.requests.finish(read) else { return false };
         let number = request.slot;
         let page = || Page::decode(body?.clone(), number).ok();
         if request.hole == Hole::Replicated {
-            self.handle_replicated(number, body);
+            self.handle_replicated(number, body, terms, cx);
         } else if self.offers.contains_key(&number) {
-            self.handle_offered(number, &request.hole, page(), now, now_ms);
+            self.handle_offered(number, &request.hole, page(), terms, cx);
         } else if let Some(page) = page() {
-            self.handle_page(&request, page, now, now_ms);
+            self.handle_page(&request, page, now, terms, cx);
         } else if body.is_some_and(|body| body[..] == REFUSED)
-            && let Some(copy) = self.terms.copy_mut(number)
+            && let Some(copy) = terms.copy_mut(number)
         {
             if copy.source == Source::Witness {
                 copy.source = Source::Nobody;
             } else if !self.pasts.contains_key(&number) {
-                self.turn_to(number, Source::Witness);
+                self.turn_to(number, Source::Witness, terms);
             }
         }
-        self.ask_for_copies();
+        self.ask_for_copies(terms, cx);
         true
     }
 
-    fn handle_page(&mut self, request: &Running, page: Page, now: Instant, now_ms: u64) {
-        let (number, since) = (request.slot, self.backfill_since(request.slot));
-        let copy = self.terms.copy_mut(number);
+    pub(crate) fn handle_page(
+        &mut self,
+        request: &Running,
+        page: Page,
+        now: Instant,
+        terms: &mut Terms,
+        cx: &mut Context,
+    ) {
+        let (number, since) = (request.slot, backfill_since(request.slot, terms, cx));
+        let copy = terms.copy_mut(number);
         // The backfill may have started again meanwhile.
         let Some(copy) = copy.filter(|copy| copy.hole == request.hole) else { return };
         let Some(book) = &mut copy.book else { return };
         match (page, &copy.hole) {
             (Page::Rooms(page), Hole::Rooms(_)) => {
                 let more = page.more.clone();
-                page.merge_into(book, copy.fence, &self.cx.config.limits, now);
+                page.merge_into(book, copy.fence, &cx.config.limits, now);
                 copy.hole = if more.is_empty() { Hole::Disk(since) } else { Hole::Rooms(more) };
             }
             (Page::Disk(scanned), Hole::Compared(_)) => {
@@ -233,26 +226,75 @@ impl Slots {
                 copy.hole = if is_last { Hole::Closed } else { Hole::Disk(next) };
                 for frame in frames.into_iter().filter(|frame| frame.n <= fence) {
                     let bytes = frame.encode();
-                    self.cx.disk.append(frame, bytes, &mut self.cx.outputs);
+                    cx.disk.append(frame, bytes, &mut cx.outputs);
                 }
                 if is_last || request.by_offset {
-                    self.cx.disk.mark(number, lineage, (!is_last).then_some(next), &mut self.cx.outputs);
+                    cx.disk.mark(number, lineage, (!is_last).then_some(next), &mut cx.outputs);
                 }
             }
             // It is the reply to another kind of request.
             (Page::Rooms(_) | Page::Disk(_), _) => return,
         }
-        self.cx.stats.progress.advance();
-        self.look_at_past(number, now, now_ms);
-        self.continue_copy(number);
+        cx.stats.progress.advance();
+        self.look_at_past(number, terms, cx);
+        self.continue_copy(number, terms, cx);
+    }
+
+    /// Records the store's reply to [`Effect::Confirm`]. A confirmed replica reports that it is in sync.
+    pub(crate) fn handle_confirmed(&mut self, slot: u16, id: u64, durable: bool, terms: &mut Terms, cx: &mut Context) {
+        let copy = terms.copy_mut(slot);
+        if let Some(copy) = copy.filter(|copy| copy.durability == Durability::Requested(id)) {
+            copy.durability = if durable { Durability::Confirmed } else { Durability::Unknown };
+            if durable {
+                cx.outputs.schedule(Due::Ack, slot);
+            }
+        }
+        // The store has just emptied its queue.
+        self.ask_for_copies(terms, cx);
+    }
+
+    /// After the store has lost data, fetches every replicated slot again.
+    pub(crate) fn handle_store_loss(&mut self, terms: &mut Terms, cx: &mut Context) {
+        cx.disk.lose(&mut cx.outputs);
+        let copies = terms.iter().filter(|(_, seat)| matches!(seat.role, Role::Copies(_)));
+        for number in copies.map(|(number, _)| *number).collect::<Vec<_>>() {
+            self.requests.cancel(number);
+            if let Some(copy) = terms.copy_mut(number)
+                && let Some(book) = &copy.book
+            {
+                // Frames that arrived in the lane may be lost too.
+                copy.fence = book.shown;
+                if matches!(copy.hole, Hole::Disk(_)) {
+                    copy.restart();
+                }
+            }
+            self.continue_copy(number, terms, cx);
+            cx.outputs.schedule(Due::Ack, number);
+        }
+    }
+
+    /// Cancels the offer and the request of the term that ends. Only a replica keeps the frames that it holds back.
+    pub(crate) fn end_term(&mut self, number: u16, is_replica: bool) {
+        self.offers.remove(&number);
+        self.requests.cancel(number);
+        if !is_replica {
+            // Whoever leads now has what waited to be written here.
+            self.pasts.remove(&number);
+        }
     }
 }
 
-/// The node that a replica fetches its pages from.
-fn source_of(seat: &Seat, copy: &Copy) -> Option<NodeId> {
-    match copy.source {
-        Source::Owner => Some(seat.term.triple.owner.node),
-        Source::Witness => seat.term.triple.witness.map(|witness| witness.node),
-        Source::Nobody => None,
+/// Marks a replica's disk as incomplete behind its prefix of the log. This must precede the append of newer frames.
+pub(crate) fn open_hole(number: u16, terms: &Terms, cx: &mut Context) {
+    if let Some(Seat { term, role: Role::Copies(_), .. }) = terms.get(number) {
+        let prefix = cx.disk.prefix(number, term.id.lineage).unwrap_or(0);
+        cx.disk.mark(number, term.id.lineage, Some(prefix), &mut cx.outputs);
     }
+}
+
+/// The offset after which a replica needs the frames of its source.
+pub(crate) fn backfill_since(number: u16, terms: &Terms, cx: &Context) -> u64 {
+    let Some(seat @ Seat { role: Role::Copies(copy), .. }) = terms.get(number) else { return 0 };
+    let by_offset = source_of(seat, copy).is_some_and(|source| cx.stores.is_current(source));
+    cx.disk.prefix(number, seat.term.id.lineage).filter(|_| by_offset).unwrap_or(0)
 }

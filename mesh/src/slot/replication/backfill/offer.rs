@@ -13,9 +13,13 @@ use std::{
 
 use bytes::Bytes;
 
-use super::page::Page;
+use super::{Backfill, page::Page};
 use crate::{
-    slot::{Slots, context::HEARD, election::Hole, partition::Merge},
+    slot::{
+        context::{Context, HEARD},
+        election::{Hole, Terms},
+        partition::Merge,
+    },
     wire::{
         request::{Part, Seats},
         triple::{Known, Life},
@@ -36,18 +40,29 @@ pub(crate) struct Offer {
     pub(crate) brings: Option<Merge>,
 }
 
-impl Slots {
+impl Backfill {
+    /// Ends the offer of a slot, because this node becomes its owner.
+    pub(crate) fn cancel_offer(&mut self, number: u16) {
+        self.offers.remove(&number);
+    }
+
+    /// Ignores the reply to the slot's request, because this node starts a new lineage.
+    pub(crate) fn cancel_request(&mut self, number: u16) {
+        self.requests.cancel(number);
+    }
+
+    #[cfg(test)]
+    pub(crate) fn offers(&self) -> usize {
+        self.offers.len()
+    }
+
     /// Advances the offer of a slot that another node owns, if the disk has frames of it.
-    pub(crate) fn tend_offer(&mut self, number: u16, owner: Life, now: Instant, now_ms: u64) {
-        if !self.cx.disk.holds(number) {
+    pub(crate) fn tend_offer(&mut self, number: u16, owner: Life, now: Instant, terms: &mut Terms, cx: &mut Context) {
+        if !cx.disk.holds(number) {
             return;
         }
-        let is_prefix =
-            self.terms.get(number).is_some_and(|seat| self.cx.disk.prefix(number, seat.term.id.lineage).is_some());
-        if owner == self.cx.me()
-            || self.cx.liveness.is_silent(owner, HEARD, now)
-            || (is_prefix && self.may_need(number))
-        {
+        let is_prefix = terms.get(number).is_some_and(|seat| cx.disk.prefix(number, seat.term.id.lineage).is_some());
+        if owner == cx.me() || cx.liveness.is_silent(owner, HEARD, now) || (is_prefix && may_need(number, cx)) {
             self.offers.remove(&number);
             return;
         }
@@ -64,32 +79,32 @@ impl Slots {
         if offer.hole.asks() {
             self.requests.want(number);
         }
-        self.merge_again(number, now, now_ms);
-    }
-
-    /// Whether the ring assigns this node a copy of the slot, or will again after its restart.
-    fn may_need(&self, number: u16) -> bool {
-        let me = self.cx.config.node;
-        self.cx.liveness.is_draining()
-            || self.cx.liveness.table().is_some_and(|table| table.triple(number)[..2].contains(&Some(me)))
+        self.retry_merge(number, terms, cx);
     }
 
     /// The owner's reply to whether its replica is in sync.
-    pub(super) fn handle_replicated(&mut self, number: u16, body: Option<&Bytes>) {
-        let term = self.terms.term(number);
+    pub(crate) fn handle_replicated(&mut self, number: u16, body: Option<&Bytes>, terms: &Terms, cx: &mut Context) {
+        let term = terms.term(number);
         let replicated = Seats { term, part: Part::Owner { copied: true } };
         // Otherwise the next tick starts a new offer.
         if self.offers.remove(&number).is_some()
             && body.is_some_and(|body| Seats::decode(body) == Ok(replicated))
-            && !self.may_need(number)
+            && !may_need(number, cx)
         {
-            self.cx.disk.forget(number, &mut self.cx.outputs);
+            cx.disk.forget(number, &mut cx.outputs);
         }
     }
 
     /// The owner's answer.
-    pub(super) fn handle_offered(&mut self, number: u16, asked: &Hole, page: Option<Page>, now: Instant, now_ms: u64) {
-        let lineage = self.terms.get(number).map(|seat| seat.term.id.lineage);
+    pub(crate) fn handle_offered(
+        &mut self,
+        number: u16,
+        asked: &Hole,
+        page: Option<Page>,
+        terms: &mut Terms,
+        cx: &mut Context,
+    ) {
+        let lineage = terms.get(number).map(|seat| seat.term.id.lineage);
         let Some(offer) = self.offers.get_mut(&number).filter(|offer| offer.hole == *asked) else { return };
         match page {
             Some(Page::Rooms(page)) => {
@@ -97,7 +112,7 @@ impl Slots {
                 offer.known = starts.known(u64::MAX);
                 if let Some(lineage) =
                     lineage.filter(|lineage| starts.of(u64::MAX).is_some_and(|term| term.lineage == *lineage))
-                    && self.cx.disk.adopt(number, lineage, &offer.known, &mut self.cx.outputs)
+                    && cx.disk.adopt(number, lineage, &offer.known, &mut cx.outputs)
                 {
                     self.offers.remove(&number);
                     return;
@@ -115,11 +130,17 @@ impl Slots {
             return self.requests.want(number);
         }
         let (known, places) = (offer.known, std::mem::take(&mut offer.places));
-        let base = self.cx.scans.merge_base(number);
-        let Some(into) = self.terms.term(number) else { return };
+        let base = cx.scans.merge_base(number);
+        let Some(into) = terms.term(number) else { return };
         if let Some(offer) = self.offers.get_mut(&number) {
             offer.brings = Some(Merge::new(into, known, places, base));
         }
-        self.merge(number, now, now_ms);
+        self.continue_merge(number, terms, cx);
     }
+}
+
+/// Whether the ring assigns this node a copy of the slot, or will again after its restart.
+pub(crate) fn may_need(number: u16, cx: &Context) -> bool {
+    let me = cx.config.node;
+    cx.liveness.is_draining() || cx.liveness.table().is_some_and(|table| table.triple(number)[..2].contains(&Some(me)))
 }

@@ -8,12 +8,19 @@
 //! Invariants: what is shown meanwhile is written behind it; where the owner is silent and this copy is needed, the past does
 //! not hold it up and is forgotten.
 
-use std::{collections::HashSet, time::Instant};
+use std::{collections::HashSet, sync::Arc};
 
-use crate::slot::{
-    Slots,
-    election::{Copy, Hole, Source},
-    partition::Merge,
+use bytes::Bytes;
+
+use super::{Backfill, backfill_since, open_hole};
+use crate::{
+    slot::{
+        context::Context,
+        election::{Copy, Hole, Role, Source, Terms},
+        log::Book,
+        partition::Merge,
+    },
+    wire::{message::Frame, triple::plain},
 };
 
 /// So much may wait to be written; beyond it, it is copied from the owner with the rest.
@@ -30,20 +37,20 @@ impl Hole {
     }
 }
 
-impl Slots {
+impl Backfill {
     /// The copy has all rooms, and the owner's disk comes next: first it is seen to what this node's has.
-    pub(super) fn look_at_past(&mut self, number: u16, now: Instant, now_ms: u64) {
+    pub(crate) fn look_at_past(&mut self, number: u16, terms: &mut Terms, cx: &mut Context) {
         let is_due =
             |copy: &&mut Copy| copy.met && copy.brings.is_none() && matches!(copy.hole, Hole::Disk(0) | Hole::Brought);
-        let copy = self.terms.copy_mut(number).filter(is_due);
+        let copy = terms.copy_mut(number).filter(is_due);
         let (Some(copy), true) = (copy, self.pasts.contains_key(&number)) else { return };
         let Some(book) = &copy.book else { return };
         if copy.source != Source::Owner {
-            return self.write_anew(number);
+            return self.write_anew(number, terms, cx);
         }
         let known = book.starts.known(book.n);
-        if self.cx.disk.adopt(number, book.term.lineage, &known, &mut self.cx.outputs) {
-            return self.end_past(number);
+        if cx.disk.adopt(number, book.term.lineage, &known, &mut cx.outputs) {
+            return self.end_past(number, terms, cx);
         }
         if copy.hole == Hole::Disk(0) && !book.starts.know_all(book.n) {
             (copy.hole, copy.places) = (Hole::Compared(0), HashSet::new());
@@ -51,48 +58,98 @@ impl Slots {
         }
         let places = std::mem::take(&mut copy.places);
         copy.hole = Hole::Brought;
-        let base = self.cx.scans.merge_base(number);
-        let Some(seat) = self.terms.get_mut(number) else { return };
+        let base = cx.scans.merge_base(number);
+        let Some(seat) = terms.get_mut(number) else { return };
         let term = seat.term;
         if let Some(copy) = seat.copy_mut() {
             copy.brings = Some(Box::new(Merge::new(term, known, places, base)));
         }
-        self.merge(number, now, now_ms);
+        self.continue_merge(number, terms, cx);
+    }
+
+    /// The merge that this node runs in the slot, in any role.
+    pub(crate) fn merging<'a>(&'a mut self, number: u16, terms: &'a mut Terms) -> Option<&'a mut Merge> {
+        match &mut terms.get_mut(number)?.role {
+            Role::Leads(lead) => lead.merge.as_mut(),
+            Role::Copies(copy) => copy.brings.as_deref_mut(),
+            Role::Watches(_) => self.offers.get_mut(&number)?.brings.as_mut(),
+        }
+    }
+
+    /// Takes the next step in the merge of a slot that another node owns. When it is complete, the disk forgets the slot.
+    pub(crate) fn continue_merge(&mut self, number: u16, terms: &mut Terms, cx: &mut Context) {
+        if self.merging(number, terms).is_some_and(|merge| merge.advance(number, cx)) {
+            self.write_anew(number, terms, cx);
+        }
+    }
+
+    /// Like [`Backfill::continue_merge`], but first resends frames that may have been lost.
+    pub(crate) fn retry_merge(&mut self, number: u16, terms: &mut Terms, cx: &mut Context) {
+        if self.merging(number, terms).is_some_and(|merge| merge.retry(number, cx)) {
+            self.continue_merge(number, terms, cx);
+        }
+    }
+
+    /// Whether this replica's disk may have frames of the slot that the owner lacks.
+    pub(crate) fn has_past(&self, number: u16) -> bool {
+        self.pasts.contains_key(&number)
+    }
+
+    /// Writes a committed frame to the store, or holds it back while the disk may have frames that the owner lacks.
+    pub(crate) fn store(&mut self, number: u16, frame: Arc<Frame>, keep: &Bytes, cx: &mut Context) {
+        match self.pasts.get_mut(&number) {
+            Some(held) => held.push(frame),
+            None => cx.disk.append(frame, plain(keep), &mut cx.outputs),
+        }
     }
 
     /// Nothing that the owner lacks is on this disk: it gets what the owner's has, and what was shown since.
-    pub(crate) fn write_anew(&mut self, number: u16) {
-        self.cx.disk.forget(number, &mut self.cx.outputs);
+    pub(crate) fn write_anew(&mut self, number: u16, terms: &mut Terms, cx: &mut Context) {
+        cx.disk.forget(number, &mut cx.outputs);
         self.offers.remove(&number);
-        self.end_past(number);
+        self.end_past(number, terms, cx);
     }
 
     /// The disk has only frames of the owner's log now: a replica writes what it held back and fetches the rest.
-    fn end_past(&mut self, number: u16) {
+    pub(crate) fn end_past(&mut self, number: u16, terms: &mut Terms, cx: &mut Context) {
         let held = self.pasts.remove(&number).unwrap_or_default();
-        self.open_hole(number);
+        open_hole(number, terms, cx);
         for frame in held {
             let bytes = frame.encode();
-            self.cx.disk.append(frame, bytes, &mut self.cx.outputs);
+            cx.disk.append(frame, bytes, &mut cx.outputs);
         }
-        let since = self.backfill_since(number);
-        if let Some(copy) = self.terms.copy_mut(number) {
+        let since = backfill_since(number, terms, cx);
+        if let Some(copy) = terms.copy_mut(number) {
             (copy.hole, copy.brings) = (Hole::Disk(since), None);
-            self.continue_copy(number);
-            self.ask_for_copies();
+            self.continue_copy(number, terms, cx);
+            self.ask_for_copies(terms, cx);
         }
     }
 
     /// Keeps what waits to be written within bounds.
-    pub(crate) fn bound_held(&mut self, number: u16) {
+    pub(crate) fn bound_held(&mut self, number: u16, terms: &mut Terms) {
         let Some(held) = self.pasts.get_mut(&number) else { return };
         let bytes: usize = held.iter().map(|frame| frame.payload.len()).sum();
         if (held.len() > HELD_MAX || bytes > HELD_BYTES_MAX)
-            && let Some(copy) = self.terms.copy_mut(number)
+            && let Some(copy) = terms.copy_mut(number)
             && let Some(book) = &copy.book
         {
             held.clear();
             copy.fence = book.shown;
         }
+    }
+
+    /// A copy that has all up to its end goes on as it is; of another one there are frames.
+    pub(crate) fn take_apart(&mut self, number: u16, copy: Copy, cx: &mut Context) -> (Option<Book>, Vec<Arc<Frame>>) {
+        let mut held = self.pasts.remove(&number).unwrap_or_default();
+        let Some(book) = copy.book else { return (None, held) };
+        cx.disk.note_head(number, book.n);
+        if copy.hole == Hole::Closed {
+            return (Some(book), held);
+        }
+        held.extend(book.into_frames());
+        held.sort_unstable_by_key(|frame| frame.n);
+        held.dedup_by_key(|frame| frame.n);
+        (None, held)
     }
 }

@@ -54,7 +54,7 @@ pub(super) fn brings(slots: &Slots) -> bool {
 
 /// Slots of which this node's disk is not done with though another node leads them.
 pub(super) fn offered(slots: &Slots) -> usize {
-    slots.offers.len()
+    slots.backfill.offers()
 }
 
 /// Rooms with members here that wait for something which the owner has: it was lost on the way, or is.
