@@ -11,14 +11,10 @@
 //!   (`keeping`); who is owner and who replica is decided by votes (`terms`);
 //! - where continuity cannot be proved a slot starts a new lineage, which every live member is told (`Output::Gap`).
 
-use std::{
-    collections::{BTreeMap, HashMap},
-    time::Duration,
-};
+use std::{collections::BTreeMap, time::Duration};
 
 use crate::{
     NodeId,
-    room::RoomKey,
     wire::{message::Refusal, triple::TermId},
 };
 
@@ -50,7 +46,7 @@ pub(crate) use presence::assert_one_form;
 pub use presence::{Change, Member, Roster};
 pub use pubsub::News;
 use pubsub::{Follower, Occupancy, OpenSlots, Slot, count_from};
-use read::{Asker, Reading};
+use read::Reads;
 #[cfg(fuzzing)]
 pub(crate) use replication::assert_one_page;
 use replication::{Backfill, Owner};
@@ -67,14 +63,12 @@ pub struct Slots {
     /// What the previous process saved at its graceful shutdown, until a later term outdates it.
     saved: BTreeMap<u16, Saved>,
     slots: OpenSlots,
-    readings: HashMap<u64, Reading>,
-    /// What people of this node asked and nobody answered.
-    unheard: Vec<(RoomKey, Asker)>,
     presence: Presence,
     next_oseq: u64,
     terms: Terms,
     occupancy: Occupancy,
     backfill: Backfill,
+    reads: Reads,
 }
 
 impl Slots {
@@ -83,6 +77,7 @@ impl Slots {
         let next_oseq = count_from(config.generation);
 
         Slots {
+            reads: Reads::default(),
             backfill: Backfill::default(),
             occupancy: Occupancy::default(),
             terms: Terms::new(config.seed),
@@ -92,8 +87,6 @@ impl Slots {
             dormant: Dormant::default(),
             saved: BTreeMap::new(),
             slots: OpenSlots::default(),
-            readings: HashMap::new(),
-            unheard: Vec::new(),
             next_oseq,
             cx: Context::new(config),
         }

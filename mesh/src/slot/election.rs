@@ -97,7 +97,7 @@ impl Slots {
             self.terms.seek(number, owner, &mut self.cx);
             follower.approach(owner, self.terms.lineage_of(number), now, &mut self.cx);
         }
-        let readings = self.take_readings(number);
+        let readings = self.reads.take_slot(number);
         let now_ms = self.cx.timers.now_ms();
         for (room, asker) in readings {
             self.read_again(&room, asker, now, now_ms);
@@ -140,7 +140,7 @@ impl Slots {
         if led || begins.is_none() {
             self.presence.take(number, now);
         }
-        let readings = self.take_readings(number);
+        let readings = self.reads.take_slot(number);
         book.inherit(now);
         let Leftovers { missed, lost, unanswered, joins } =
             follower.map(|follower| follower.into_owner(&mut book, begins.is_some())).unwrap_or_default();

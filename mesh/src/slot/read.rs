@@ -10,9 +10,11 @@ use bytes::Bytes;
 
 use super::{
     Answer, Ask, Found, Output, Slots, Want,
-    context::Outputs,
-    log::{Book, Range, Reply, RoomFacts, UNREACHABLE, assemble, from_memory},
-    pubsub::{Slot, Subscribed},
+    context::Context,
+    election::Terms,
+    log::{Book, Range, Reply, RoomFacts, assemble, from_memory},
+    presence::Presence,
+    pubsub::{OpenSlots, Slot, Stream, Subscribed},
     replication::serve_page,
 };
 use crate::{
@@ -25,104 +27,11 @@ mod deferred;
 mod pending;
 
 pub(crate) use deferred::Early;
+use pending::{Asker, PendingPage, Reading};
+pub(crate) use pending::{PendingJoin, Reads};
 
 /// A room that outruns its reader this often is too busy to be joined with history now.
 const ATTEMPTS_MAX: u8 = 8;
-
-/// A join that waits for the owner.
-#[derive(Clone, Copy, Debug)]
-pub(crate) struct PendingJoin {
-    pub(crate) ask: Ask,
-    pub(crate) want: Want,
-    pub(crate) deadline: Instant,
-    /// The member shows itself, and is told who is there.
-    pub(crate) present: bool,
-    /// It knows more of the room than this node did, so the owner was asked where the room stands.
-    pub(crate) checked: bool,
-}
-
-impl PendingJoin {
-    pub(crate) fn new(ask: Ask, want: Want, deadline: Instant, present: bool) -> PendingJoin {
-        PendingJoin { ask, want, deadline, present, checked: false }
-    }
-
-    /// What comes after `n` may be on its way here, and must not be given to it: it was shown some of that, or has to come
-    /// behind it.
-    pub(crate) fn minds_what_comes(&self, lineage: Option<u64>, n: u64) -> bool {
-        self.want == Want::Settled || self.want.position().is_some_and(|(after, of)| of == lineage && after > n)
-    }
-}
-
-/// Who waits for a reading.
-#[derive(Clone, Copy, Debug)]
-pub(crate) enum Asker {
-    /// A join of this node.
-    Join(PendingJoin),
-    /// A `room:history` of this node.
-    Page(PendingPage),
-    /// Another node, by the driver's name for its request.
-    Peer(u64),
-    /// A follower whose stream has a gap.
-    Stream,
-}
-
-/// A page that somebody of this node waits for.
-#[derive(Clone, Copy, Debug)]
-pub(crate) struct PendingPage {
-    pub(crate) ask: Ask,
-    want: Want,
-    /// How long an owner is looked for; `None` where there is no other node.
-    pub(crate) deadline: Option<Instant>,
-}
-
-impl Asker {
-    /// What somebody of this node wants to see.
-    fn want(self) -> Option<Want> {
-        match self {
-            Asker::Join(PendingJoin { want, .. }) | Asker::Page(PendingPage { want, .. }) => Some(want),
-            Asker::Peer(_) | Asker::Stream => None,
-        }
-    }
-
-    /// Until when somebody of this node waits for the answer.
-    pub(crate) fn deadline(self) -> Option<Instant> {
-        match self {
-            Asker::Join(join) => Some(join.deadline),
-            Asker::Page(page) => page.deadline,
-            Asker::Peer(_) | Asker::Stream => None,
-        }
-    }
-
-    /// Tells whoever waits that there is no answer.
-    pub(crate) fn refuse(self, outputs: &mut Outputs) {
-        match self {
-            Asker::Join(join) => outputs.answer(join.ask, Answer::Joined(Err(UNREACHABLE))),
-            Asker::Page(page) => outputs.answer(page.ask, Answer::History(Err(UNREACHABLE))),
-            Asker::Peer(request) => outputs.respond(request, Reply::Unavailable.encode()),
-            Asker::Stream => {}
-        }
-    }
-}
-
-/// A question to the store or to the owner that has no answer yet.
-#[derive(Debug)]
-pub(crate) struct Reading {
-    pub(crate) room: RoomKey,
-    pub(crate) asker: Asker,
-    /// What is being read.
-    range: Range,
-    /// The room when the question was taken; `None` = the owner says.
-    facts: Option<RoomFacts>,
-    found: Found,
-    attempts: u8,
-}
-
-impl Reading {
-    fn new(room: RoomKey, asker: Asker, range: Range, facts: Option<RoomFacts>) -> Reading {
-        let range = facts.map_or(range, |facts| range.within(facts));
-        Reading { room, asker, range, facts, found: Found::default(), attempts: 0 }
-    }
-}
 
 impl Slots {
     /// A socket on `ask.shard` joins `room`. Answered by `Answer::Joined`.
@@ -137,8 +46,8 @@ impl Slots {
         if self.slots.follower_mut(number).is_some_and(|follower| !follower.admit(room, join, now, &mut self.cx)) {
             return;
         }
-        if !self.owner(number).is_some_and(|mut owner| owner.defer(|| Early::Asked(room.clone(), Asker::Join(join)))) {
-            self.ask_room(room, Asker::Join(join), join.want, now_ms);
+        if !self.defers(number, || Early::Asked(room.clone(), Asker::Join(join))) {
+            self.reader().ask_room(room, Asker::Join(join), join.want, now_ms);
         }
     }
 
@@ -155,11 +64,8 @@ impl Slots {
 
     pub(crate) fn read_page(&mut self, room: &RoomKey, page: PendingPage, now_ms: u64) {
         self.slot(room.slot());
-        if !self
-            .owner(room.slot())
-            .is_some_and(|mut owner| owner.defer(|| Early::Asked(room.clone(), Asker::Page(page))))
-        {
-            self.ask_room(room, Asker::Page(page), page.want, now_ms);
+        if !self.defers(room.slot(), || Early::Asked(room.clone(), Asker::Page(page))) {
+            self.reader().ask_room(room, Asker::Page(page), page.want, now_ms);
         }
     }
 
@@ -175,7 +81,15 @@ impl Slots {
             }
             Ok(Request::Presence { room }) => return self.handle_presence_request(request, room),
             Ok(Request::Copy { slot, after }) => {
-                return serve_page(request, slot, after, &mut self.backfill, &self.slots, &mut self.terms, &mut self.cx);
+                return serve_page(
+                    request,
+                    slot,
+                    after,
+                    &mut self.backfill,
+                    &self.slots,
+                    &mut self.terms,
+                    &mut self.cx,
+                );
             }
             Ok(Request::Seats { slot }) => {
                 return self.cx.outputs.respond(request, self.seats(slot).encode());
@@ -184,42 +98,18 @@ impl Slots {
             Ok(Request::Facts { .. }) | Err(_) => None,
         };
         let Some((room, range)) = parsed else { return self.cx.outputs.respond(request, Reply::Unavailable.encode()) };
-        if !self.owner(room.slot()).is_some_and(|mut owner| owner.defer(|| Early::Read(request, room.clone(), range))) {
+        if !self.defers(room.slot(), || Early::Read(request, room.clone(), range)) {
             self.read_for(request, room, range);
         }
     }
 
     /// Reads for another node, as the owner.
     pub(crate) fn read_for(&mut self, request: u64, room: RoomKey, range: Range) {
-        match self.slot(room.slot()) {
-            Slot::Owner(owner) => {
-                let facts = owner.facts(&room);
-                self.dispatch(Reading::new(room, Asker::Peer(request), range, Some(facts)));
-            }
-            Slot::Follower(_) => Asker::Peer(request).refuse(&mut self.cx.outputs),
-        }
-    }
-
-    /// The store's answer; `None` = it could not read.
-    pub fn handle_read(&mut self, read: u64, found: Option<Found>, now_ms: u64) {
-        let Some(mut reading) = self.readings.remove(&read) else { return };
-        let (Some(mut found), Some(facts)) = (found, reading.facts) else { return self.fail(&reading) };
-        if !self.cx.disk.is_complete(reading.room.slot())
-            && self.terms.has_replica_in_sync(reading.room.slot(), &self.cx)
-        {
-            // The store lost data and the slot is about to move to its replica, where a retry gets the whole answer.
-            return self.fail(&reading);
-        }
-        let last = found.frames.last().map(|frame| frame.n);
-        let kept_ms = self.cx.config.limits.kept(&reading.room).oldest_ms(now_ms);
-        reading.range.oldest_ms = reading.range.oldest_ms.max(kept_ms);
-        found.expire(&reading.range);
-        if let (true, true, Some(last)) = (found.more, found.frames.is_empty(), last) {
-            // All of it is too old: the page begins further on. Each step reads past `last`, so this ends.
-            reading.range.after = last;
-            return self.dispatch(reading);
-        }
-        self.handle_found(reading, facts, found, now_ms);
+        self.slot(room.slot());
+        let Some(facts) = self.slots.book(room.slot()).map(|book| book.facts(&room)) else {
+            return Asker::Peer(request).refuse(&mut self.cx.outputs);
+        };
+        self.reader().dispatch(Reading::new(room, Asker::Peer(request), range, Some(facts)));
     }
 
     /// The owner's answer; `None` = it could not be asked.
@@ -229,24 +119,77 @@ impl Slots {
         {
             return;
         }
-        let Some(reading) = self.readings.remove(&read) else { return self.handle_fetched_presence(read, body) };
-        let Some(Ok(Reply::Found(facts, found))) = body.map(Reply::decode) else { return self.fail(&reading) };
-        match reading.asker {
-            Asker::Stream => {
-                if let Some(follower) = self.slots.follower_mut(reading.room.slot()) {
-                    follower.handle_filled(&reading.room, read, facts, found, &mut self.cx);
-                }
-            }
-            Asker::Join(_) | Asker::Page(..) | Asker::Peer(_) => self.handle_found(reading, facts, found, now_ms),
+        if self.reads.is_running(read) {
+            self.reader().handle_fetched(read, body, now_ms);
+        } else {
+            self.handle_fetched_presence(read, body);
         }
     }
 
+    /// The owner has acknowledged a subscription: serves the joins that waited, or fetches what is missing first.
+    pub(crate) fn handle_interest_ack(
+        &mut self,
+        from: NodeId,
+        room: &RoomKey,
+        facts: RoomFacts,
+        now: Instant,
+        now_ms: u64,
+    ) {
+        let Some(follower) = self.slots.follower_mut(room.slot()) else { return };
+        match follower.handle_interest_ack(from, room, facts, &mut self.cx) {
+            Some(Subscribed::Open(joins)) => joins.into_iter().for_each(|join| self.join(room, join, now, now_ms)),
+            Some(Subscribed::Missing(read, range)) => self.reader().fetch_missing(read, room, range),
+            None => {}
+        }
+    }
+
+    /// Starts again what was being read when the slot changed hands.
+    pub(crate) fn read_again(&mut self, room: &RoomKey, asker: Asker, now: Instant, now_ms: u64) {
+        match asker {
+            Asker::Join(join) => self.join(room, join, now, now_ms),
+            Asker::Page(page) => self.read_page(room, page, now_ms),
+            Asker::Peer(request) => self.cx.outputs.respond(request, Reply::Unavailable.encode()),
+            // The new owner's answer to our interest finds out again what is missing.
+            Asker::Stream => {}
+        }
+    }
+
+    fn reader(&mut self) -> Reader<'_> {
+        let Slots { reads, slots, terms, presence, cx, .. } = self;
+        Reader { reads, slots, terms, presence, cx }
+    }
+
+    /// The store's answer; `None` = it could not read.
+    pub fn handle_read(&mut self, read: u64, found: Option<Found>, now_ms: u64) {
+        self.reader().handle_read(read, found, now_ms);
+    }
+
+    /// Whether the request has to wait for a new owner to commit the frames that it inherited.
+    pub(crate) fn defers(&mut self, number: u16, request: impl FnOnce() -> Early) -> bool {
+        self.owner(number).is_some_and(|mut owner| owner.defer(request))
+    }
+}
+
+/// Where retention by count ends, as far as the owner's memory knows.
+fn floor(owner: &Book, room: &RoomKey, size: u32) -> u64 {
+    owner.rooms.get(room).map_or(0, |room| room.log.floor(size))
+}
+
+/// Carries a read from the choice of its source to its reply. It opens no slot and changes no role.
+struct Reader<'a> {
+    reads: &'a mut Reads,
+    slots: &'a mut OpenSlots,
+    terms: &'a Terms,
+    presence: &'a Presence,
+    cx: &'a mut Context,
+}
+
+impl Reader<'_> {
     /// Answers from memory if it has everything, else starts reading.
-    fn ask_room(&mut self, room: &RoomKey, asker: Asker, want: Want, now_ms: u64) {
+    pub(crate) fn ask_room(&mut self, room: &RoomKey, asker: Asker, want: Want, now_ms: u64) {
         let range = want.range(self.cx.config.limits.open_to(want, room), now_ms);
         let mut facts = None;
-        let owner_says =
-            matches!(asker, Asker::Page(..)) && self.slots.reachable_owner(room.slot(), &self.cx).is_some();
+        let owner_says = matches!(asker, Asker::Page(..)) && self.slots.reachable_owner(room.slot(), self.cx).is_some();
         if let Some((known, log)) = self.slots.known(room) {
             // Who was acked elsewhere a moment ago must find his message: only the owner surely has it (`semantics.md` 2).
             if !owner_says && let Some(found) = from_memory(log, range.within(known)) {
@@ -266,8 +209,14 @@ impl Slots {
         self.dispatch_as(read, Reading::new(room.clone(), Asker::Stream, range, None));
     }
 
+    /// Starts a read under a new id.
+    pub(crate) fn dispatch(&mut self, reading: Reading) {
+        let read = self.cx.outputs.next_id();
+        self.dispatch_as(read, reading);
+    }
+
     /// Asks the store (when the slot is ours) or the owner.
-    fn dispatch_as(&mut self, read: u64, reading: Reading) {
+    pub(crate) fn dispatch_as(&mut self, read: u64, reading: Reading) {
         let room = reading.room.clone();
         let Range { after, upto, of, count, newest, size, oldest_ms } = reading.range;
         let output = match self.slots.get(room.slot()) {
@@ -276,7 +225,7 @@ impl Slots {
                 Output::Read { read, room, after, upto, count, newest, size }
             }
             Some(Slot::Follower(follower)) => {
-                let Some(from) = follower.reachable(&self.cx) else { return self.fail(&reading) };
+                let Some(from) = follower.reachable(self.cx) else { return self.fail(&reading) };
                 let request =
                     Request::History { room: room.as_bytes(), after, upto, of, count, newest, size, oldest_ms };
                 Output::Fetch { read, from, request: request.encode() }
@@ -284,10 +233,46 @@ impl Slots {
             None => return self.fail(&reading),
         };
         self.cx.outputs.push_back(output);
-        self.readings.insert(read, reading);
+        self.reads.start(read, reading);
     }
 
-    fn handle_found(&mut self, reading: Reading, facts: RoomFacts, found: Found, now_ms: u64) {
+    /// The store's reply. Frames beyond the room's retention are left out.
+    fn handle_read(&mut self, read: u64, found: Option<Found>, now_ms: u64) {
+        let Some(mut reading) = self.reads.finish(read) else { return };
+        let (Some(mut found), Some(facts)) = (found, reading.facts) else { return self.fail(&reading) };
+        if !self.cx.disk.is_complete(reading.room.slot())
+            && self.terms.has_replica_in_sync(reading.room.slot(), self.cx)
+        {
+            // The store lost data and the slot is about to move to its replica, where a retry gets the whole answer.
+            return self.fail(&reading);
+        }
+        let last = found.frames.last().map(|frame| frame.n);
+        let kept_ms = self.cx.config.limits.kept(&reading.room).oldest_ms(now_ms);
+        reading.range.oldest_ms = reading.range.oldest_ms.max(kept_ms);
+        found.expire(&reading.range);
+        if let (true, true, Some(last)) = (found.more, found.frames.is_empty(), last) {
+            // All of it is too old: the page begins further on. Each step reads past `last`, so this ends.
+            reading.range.after = last;
+            return self.dispatch(reading);
+        }
+        self.handle_found(reading, facts, found, now_ms);
+    }
+
+    /// The owner's reply.
+    fn handle_fetched(&mut self, read: u64, body: Option<Bytes>, now_ms: u64) {
+        let Some(reading) = self.reads.finish(read) else { return };
+        let Some(Ok(Reply::Found(facts, found))) = body.map(Reply::decode) else { return self.fail(&reading) };
+        match reading.asker {
+            Asker::Stream => {
+                if let Some(follower) = self.slots.follower_mut(reading.room.slot()) {
+                    follower.handle_filled(&reading.room, read, facts, found, self.cx);
+                }
+            }
+            Asker::Join(_) | Asker::Page(..) | Asker::Peer(_) => self.handle_found(reading, facts, found, now_ms),
+        }
+    }
+
+    pub(crate) fn handle_found(&mut self, reading: Reading, facts: RoomFacts, found: Found, now_ms: u64) {
         match reading.asker {
             Asker::Join(join) => self.handle_join_found(reading, join, facts, found, now_ms),
             Asker::Page(..) => self.finish(&reading.room, reading.asker, facts, found, now_ms),
@@ -298,7 +283,7 @@ impl Slots {
     }
 
     /// What a join read in a room of such facts, brought up to the present.
-    fn handle_join_found(
+    pub(crate) fn handle_join_found(
         &mut self,
         mut reading: Reading,
         join: PendingJoin,
@@ -332,7 +317,7 @@ impl Slots {
     }
 
     /// Memory let go what came while we read: read that too.
-    fn read_on(&mut self, mut reading: Reading, facts: RoomFacts) {
+    pub(crate) fn read_on(&mut self, mut reading: Reading, facts: RoomFacts) {
         reading.attempts += 1;
         if reading.attempts > ATTEMPTS_MAX {
             return self.fail(&reading);
@@ -342,7 +327,7 @@ impl Slots {
         self.dispatch(reading);
     }
 
-    fn finish(&mut self, room: &RoomKey, asker: Asker, facts: RoomFacts, mut found: Found, now_ms: u64) {
+    pub(crate) fn finish(&mut self, room: &RoomKey, asker: Asker, facts: RoomFacts, mut found: Found, now_ms: u64) {
         let Some(want) = asker.want() else { return };
         let range = want.range(self.cx.config.limits.open_to(want, room), now_ms);
         found.expire(&range);
@@ -356,7 +341,7 @@ impl Slots {
             Asker::Join(PendingJoin { ask, present, .. }) => {
                 self.cx.outputs.tell_gap(room);
                 history.members = present.then(|| self.presence.roster(room).members);
-                self.slots.add_member_shard(room, ask.shard, &mut self.cx);
+                self.slots.add_member_shard(room, ask.shard, self.cx);
                 self.cx.outputs.answer(ask, Answer::Joined(Ok(history)));
             }
             Asker::Page(page) => self.cx.outputs.answer(page.ask, Answer::History(Ok(history))),
@@ -364,30 +349,31 @@ impl Slots {
         }
     }
 
-    fn dispatch(&mut self, reading: Reading) {
-        let read = self.cx.outputs.next_id();
-        self.dispatch_as(read, reading);
-    }
-
-    /// The owner has acknowledged a subscription: serves the joins that waited, or fetches what is missing first.
-    pub(crate) fn handle_interest_ack(
-        &mut self,
-        from: NodeId,
-        room: &RoomKey,
-        facts: RoomFacts,
-        now: Instant,
-        now_ms: u64,
-    ) {
-        let Some(follower) = self.slots.follower_mut(room.slot()) else { return };
-        match follower.handle_interest_ack(from, room, facts, &mut self.cx) {
-            Some(Subscribed::Open(joins)) => joins.into_iter().for_each(|join| self.join(room, join, now, now_ms)),
-            Some(Subscribed::Missing(read, range)) => self.fetch_missing(read, room, range),
-            None => {}
+    /// A reading came to nothing.
+    pub(crate) fn fail(&mut self, reading: &Reading) {
+        if matches!(reading.asker, Asker::Stream) {
+            return self.fill_again(&reading.room);
+        }
+        let until = reading.asker.deadline();
+        let led_elsewhere = matches!(self.slots.get(reading.room.slot()), Some(Slot::Follower(_)));
+        if led_elsewhere && until.zip(self.cx.timers.now()).is_some_and(|(until, now)| now < until) {
+            self.reads.retry_later(reading);
+        } else {
+            reading.asker.refuse(&mut self.cx.outputs);
         }
     }
-}
 
-/// Where retention by count ends, as far as the owner's memory knows.
-fn floor(owner: &Book, room: &RoomKey, size: u32) -> u64 {
-    owner.rooms.get(room).map_or(0, |room| room.log.floor(size))
+    /// A question that was to fill a stream came to nothing. A later one may have filled it, or may be about to: then the end of this
+    /// one must not stop what goes on.
+    pub(crate) fn fill_again(&mut self, room: &RoomKey) {
+        let waits_for = match self.slots.followed(room).map(|followed| &followed.stream) {
+            Some(Stream::Filling { read, .. }) => Some(*read),
+            Some(Stream::Asking { .. } | Stream::Following) | None => None,
+        };
+        if waits_for.is_some_and(|read| !self.reads.is_running(read)) {
+            if let Some(follower) = self.slots.follower_mut(room.slot()) {
+                follower.ask_again(room);
+            }
+        }
+    }
 }

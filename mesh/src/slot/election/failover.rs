@@ -44,8 +44,10 @@ impl Slots {
             self.open_or_follow(number);
         }
         self.backfill.ask_for_copies(&self.terms, &mut self.cx);
-        self.give_up_askers(now);
-        self.ask_unheard(now, now_ms);
+        self.reads.give_up(&mut self.terms, now, &mut self.cx.outputs);
+        for (room, asker) in self.reads.take_retries() {
+            self.read_again(&room, asker, now, now_ms);
+        }
         self.cx.timers.end_tick();
         let look = self.terms.take_owners_changed() || self.cx.timers.every(PRESENCE_TICKS, 0);
         if look && self.presence_is_misled() {

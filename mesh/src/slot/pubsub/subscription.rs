@@ -123,7 +123,7 @@ impl Slots {
     /// A peer has members of `room`: from here on it gets the frames, and is told where it starts.
     pub(crate) fn handle_interest(&mut self, from: NodeId, room: &RoomKey) {
         let number = room.slot();
-        if self.owner(number).is_some_and(|mut owner| owner.defer(|| Early::Interest(from, room.clone()))) {
+        if self.defers(number, || Early::Interest(from, room.clone())) {
             return;
         }
         self.slot(number);

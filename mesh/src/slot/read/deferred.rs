@@ -7,7 +7,7 @@
 
 use std::time::Instant;
 
-use super::Asker;
+use super::pending::Asker;
 use crate::{
     NodeId,
     room::RoomKey,
