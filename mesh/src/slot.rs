@@ -13,10 +13,9 @@
 
 use std::{collections::BTreeMap, time::Duration};
 
-use crate::{
-    NodeId,
-    wire::{message::Refusal, triple::TermId},
-};
+use bytes::Bytes;
+
+use crate::{NodeId, wire::message::Refusal};
 
 mod api;
 mod cold_start;
@@ -34,11 +33,10 @@ mod tests;
 mod tick;
 
 pub use api::{Answer, Config, Effect, Output, Publish};
+use cold_start::ColdStart;
 pub use cold_start::StoredSlot;
-use cold_start::{Dormant, Saved};
 use context::Context;
 use election::{Moves, Terms};
-use log::Book;
 pub use log::{Ask, Found, History, Keep, Limits, Resume, Retention, Scanned, Stamp, Want};
 use presence::Presence;
 #[cfg(fuzzing)]
@@ -56,12 +54,7 @@ pub use status::{COPIES, Census, Handover, HandoverWatch};
 #[derive(Debug)]
 pub struct Slots {
     cx: Context,
-    /// Other nodes that the seeds name.
-    expected_peers: usize,
     moves: Moves,
-    dormant: Dormant,
-    /// What the previous process saved at its graceful shutdown, until a later term outdates it.
-    saved: BTreeMap<u16, Saved>,
     slots: OpenSlots,
     presence: Presence,
     next_oseq: u64,
@@ -69,23 +62,22 @@ pub struct Slots {
     occupancy: Occupancy,
     backfill: Backfill,
     reads: Reads,
+    cold_start: ColdStart,
 }
 
 impl Slots {
     /// No slot is open yet; each opens when it is first used.
-    pub fn new(config: Config) -> Slots {
+    pub fn new(mut config: Config) -> Slots {
         let next_oseq = count_from(config.generation);
 
         Slots {
+            cold_start: ColdStart::new(std::mem::take(&mut config.resume)),
             reads: Reads::default(),
             backfill: Backfill::default(),
             occupancy: Occupancy::default(),
             terms: Terms::new(config.seed),
             presence: Presence::new(config.node, config.limits.ghost),
-            expected_peers: 0,
             moves: Moves::default(),
-            dormant: Dormant::default(),
-            saved: BTreeMap::new(),
             slots: OpenSlots::default(),
             next_oseq,
             cx: Context::new(config),
@@ -149,14 +141,7 @@ impl Slots {
     /// What a node without a mesh saves of each slot at a graceful shutdown; slots that were never opened keep their state. A
     /// cluster node uses [`Slots::save`].
     pub fn to_resume(&self) -> BTreeMap<u16, Resume> {
-        let mut resume = self.cx.config.resume.clone();
-        for (number, slot) in self.slots.iter() {
-            match slot {
-                Slot::Owner(owner) => resume.insert(*number, owner.to_resume()),
-                Slot::Follower(_) => resume.remove(number),
-            };
-        }
-        resume
+        self.cold_start.to_resume(&self.slots)
     }
 
     /// Whether `poll_output` has something.
@@ -175,13 +160,13 @@ impl Slots {
         };
         let by_ring =
             || table.triple(slot).into_iter().flatten().find(|node| !has_failed(*node)).or_else(|| table.owner(slot));
-        holder.map(|life| life.node).or_else(|| self.dormant.opener(slot)).or_else(by_ring)
+        holder.map(|life| life.node).or_else(|| self.cold_start.dormant().opener(slot)).or_else(by_ring)
     }
 
     fn slot(&mut self, number: u16) -> &mut Slot {
         if self.slots.get(number).is_none() {
             if self.cx.liveness.table().is_none() {
-                let book = self.open(number);
+                let book = self.cold_start.open_alone(number, &mut self.terms, &mut self.cx);
                 self.slots.insert(number, Slot::Owner(book));
             } else {
                 let owner = self.owner_of(number);
@@ -192,21 +177,29 @@ impl Slots {
         self.slots.entry(number)
     }
 
-    /// A slot of a node that has no others.
-    fn open(&mut self, number: u16) -> Book {
-        let book = match self.cx.config.resume.remove(&number) {
-            Some(resume) => Book::resume(resume, self.cx.config.started_ms),
-            None => {
-                let id = TermId { number: 1, lineage: self.terms.mint_lineage() };
-                self.cx.disk.blank(number, id)
-            }
-        };
-        self.cx.disk.mark(number, book.term.lineage, None, &mut self.cx.outputs);
-        book
-    }
-
     /// The owner's view of a slot, if this node owns it in a term.
     fn owner(&mut self, number: u16) -> Option<Owner<'_>> {
         Owner::of(number, &mut self.terms, &mut self.slots, &mut self.cx)
+    }
+
+    /// Attaches a durable store; call it before any other input. `stored` lists this shard's slots, and is `None` if the store
+    /// cannot be read yet.
+    ///
+    /// The driver must then use [`Slots::poll_effect`], and its store must answer [`Output::Scan`](super::Output::Scan) in
+    /// order of offsets, with the offset as its cursor.
+    pub fn restore(&mut self, stored: Option<&BTreeMap<u16, StoredSlot>>) {
+        self.cold_start.restore(stored, &mut self.cx);
+    }
+
+    /// Sets the number of other nodes that this one was configured to find. While some are missing and no slot has an owner, a node
+    /// that has just started waits for them before it starts a lineage.
+    pub fn set_expected_peers(&mut self, peers: usize) {
+        self.cold_start.set_expected_peers(peers);
+    }
+
+    /// The state of each slot that a cluster node stores at a graceful shutdown, for [`StoredSlot::saved`]. All effects must have
+    /// been performed, and the slots must get no further input.
+    pub fn save(&self, now_ms: u64) -> BTreeMap<u16, Bytes> {
+        self.cold_start.save(&self.terms, &self.slots, now_ms, &self.cx)
     }
 }

@@ -7,6 +7,7 @@ use std::time::{Duration, Instant};
 
 use super::{
     Ask, Slots,
+    cold_start::Opening,
     context::{Context, lane_of},
     log::{Book, Waiter},
     pubsub::{Follower, Leftovers, Slot},
@@ -61,7 +62,7 @@ impl Slots {
     pub fn handle_link_down(&mut self, node: NodeId, now: Instant, now_ms: u64) {
         self.cx.liveness.link_down(node);
         self.cx.stores.forget_peer(node);
-        self.dormant.forget_node(node);
+        self.cold_start.handle_link_down(node);
         self.cx.pace.forget_overflows(node);
         self.slots.handle_link_down(node, now, &mut self.cx);
         self.lose_presence(node, now, now_ms);
@@ -218,7 +219,7 @@ impl Slots {
         let Previous { role, follows, ended, keeps } = self.terms.leave(number, &next, me);
         let missed = role.is_some() && !follows;
         self.backfill.end_term(number, next.triple.replica == Some(me));
-        self.outdate_saved(number, next.id);
+        self.cold_start.outdate_saved(number, next.id);
 
         let (book, whole, missing) = match role {
             Some(Role::Leads(lead)) if next.triple.owner == me => {
@@ -250,14 +251,7 @@ impl Slots {
         }
         if next.triple.owner == me {
             return match book {
-                Some(mut book) if whole => {
-                    // What is published while it takes over is stamped in this term.
-                    book.begin(next.id);
-                    let lead = Lead { base: book.n, stays_until: Some(now + STAY), ..Lead::default() };
-                    self.terms.assume(number, next, Role::Leads(lead));
-                    self.take_over(number, book, None, now, now_ms);
-                    self.begin(number, now_ms);
-                }
+                Some(book) if whole => self.lead(number, next, book, Some(now + STAY), now, now_ms),
                 book => {
                     // Nobody asks this of a node that is not whole; if it happens all the same, nothing is proved.
                     self.terms.assume(number, next, Role::Copies(Copy::new(book, whole, missing)));
@@ -312,6 +306,35 @@ impl Slots {
         if let Some(seat) = self.terms.get_mut(number).filter(|seat| seat.trusts(from, id)) {
             seat.note_shown(number, n, &mut self.backfill, now, now_ms, &mut self.cx);
         }
+    }
+
+    /// Becomes the owner of an ownerless slot, unless other nodes may still bring better evidence.
+    pub(crate) fn open_ownerless(&mut self, number: u16, now: Instant, now_ms: u64) {
+        match self.cold_start.opening(number, &self.terms, now, now_ms, &self.cx) {
+            Some(Opening::Resume(term, book)) => {
+                self.backfill.cancel_offer(number);
+                self.lead(number, term, *book, None, now, now_ms);
+            }
+            Some(Opening::NewLineage) => self.begin_lineage(number, now, now_ms),
+            None => {}
+        }
+    }
+
+    /// Becomes the owner in `term`, with a log that has every committed frame of the lineage.
+    fn lead(
+        &mut self,
+        number: u16,
+        term: Term,
+        mut book: Book,
+        stays_until: Option<Instant>,
+        now: Instant,
+        now_ms: u64,
+    ) {
+        // What is published while it takes over is stamped in this term.
+        book.begin(term.id);
+        self.terms.assume(number, term, Role::Leads(Lead { base: book.n, stays_until, ..Lead::default() }));
+        self.take_over(number, book, None, now, now_ms);
+        self.begin(number, now_ms);
     }
 }
 

@@ -27,8 +27,8 @@ impl Slots {
     /// Goes on without two votes.
     pub(crate) fn begin_lineage(&mut self, number: u16, now: Instant, now_ms: u64) {
         self.backfill.cancel_offer(number);
-        let saved = self.dormant.last_term(number).map(|term| term.id.number);
-        let wanted = self.seats_for(number, now);
+        let saved = self.cold_start.dormant().last_term(number).map(|term| term.id.number);
+        let wanted = self.cold_start.seats_for(number, now, &self.cx);
         let (term, unasked, role) = self.terms.fork(number, saved, wanted, &self.cx);
         let id = term.id;
         let (lead, book) = match role {
@@ -42,8 +42,7 @@ impl Slots {
             Some(Role::Watches(kept)) => (Lead::default(), kept),
             None => (Lead::default(), None),
         };
-        let book = book.or(self.take_saved_book(number, now, now_ms));
-        self.dormant.remove(number);
+        let book = book.or(self.cold_start.claim(number, now, now_ms, &self.cx));
         self.backfill.cancel_request(number);
         let mut reads = lead.recalls;
         self.terms.assume(number, term, Role::Leads(Lead { recalls: true, unasked, ..lead }));

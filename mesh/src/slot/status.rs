@@ -109,7 +109,8 @@ impl Slots {
             matches!(seat.role, Role::Watches(None)) && self.cx.disk.holds(**number) && !in_log()
         };
         let is_unopened = |number: &u16| !self.terms.contains(*number) && !self.slots.is_owned(*number);
-        let dormant = self.dormant.slots().filter(|number| self.cx.disk.lists(*number) && is_unopened(number));
+        let dormant =
+            self.cold_start.dormant().slots().filter(|number| self.cx.disk.lists(*number) && is_unopened(number));
         u32::try_from(self.terms.iter().filter(is_unreplicated).count() + dormant.count()).unwrap_or(u32::MAX)
     }
 

@@ -61,7 +61,7 @@ impl Slots {
             self.cx.send_store_state(node, u16::from(lane));
             // A new term may have been among what was lost, and then it follows somebody who leads no more.
             self.terms.say_terms(node, |number| lane_of(number) == lane, &mut self.cx);
-            self.advertise(node, |number| lane_of(number) == lane);
+            self.cold_start.advertise(node, |number| lane_of(number) == lane, &mut self.cx);
         }
     }
 

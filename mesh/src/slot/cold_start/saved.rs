@@ -19,10 +19,15 @@ use bytes::{Buf, BufMut, Bytes, BytesMut};
 use crate::{
     slot::{
         Limits, Resume,
+        context::Context,
+        election::{Role, Seat},
         log::{Book, ID_WINDOW},
         replication::{RoomsPage, put_frame, take_frame},
     },
-    wire::{notice::Stopped, triple::TermId},
+    wire::{
+        notice::Stopped,
+        triple::{Life, Term, TermId, Triple},
+    },
 };
 
 /// How every saved slot begins.
@@ -104,4 +109,61 @@ struct Parts {
     shown: u64,
     page: RoomsPage,
     tail: Bytes,
+}
+
+/// Reads the saved state of a slot, and checks it against the frames on disk.
+pub(crate) fn decode_saved(number: u16, bytes: &Bytes, cx: &Context) -> Option<Saved> {
+    let Some(saved) = Saved::decode(bytes) else {
+        // A node without a mesh saved this. Version 0.1 also did so in a cluster, where it proves nothing, but wrote no marker.
+        let resume =
+            Resume::decode(bytes.clone()).filter(|resume| cx.disk.complete_log(number) == Some(resume.lineage))?;
+        let book = Book::resume(resume, cx.config.started_ms);
+        let term = Term::first(book.term, Triple { owner: cx.me(), replica: None, witness: None });
+        let stopped = Stopped {
+            generation: cx.config.generation,
+            term,
+            highest: term.id.number,
+            deserted: false,
+            resumable: true,
+        };
+        return Some(Saved::new(stopped, &book, 0, cx.config.started_ms));
+    };
+    // A book describes the frames on disk, and is useless without them.
+    let intact = cx.disk.complete_log(number) == Some(saved.stopped.term.id.lineage);
+    let is_own = saved.stopped.term.triple.has(Life { node: cx.config.node, generation: saved.stopped.generation });
+    let resumable = saved.stopped.resumable && intact && is_own;
+    let mut saved = if intact { saved } else { Saved::without_book(saved.stopped) };
+    saved.stopped.resumable = resumable;
+    Some(saved)
+}
+
+/// The state to save of one slot. `owned` is its log if this node is the owner.
+pub(crate) fn save_seat(seat: &Seat, owned: Option<&Book>, now_ms: u64, me: Life) -> Saved {
+    let stopped = Stopped {
+        generation: me.generation,
+        term: seat.term,
+        highest: seat.voted.map_or(seat.term, |(next, _)| next).id.number,
+        deserted: seat.let_take_over(me),
+        resumable: false,
+    };
+    match (seat.lead(), owned, seat.kept()) {
+        (Some(lead), Some(book), _) if !lead.recalls => {
+            let resumable = lead.merge.is_none() && lead.unasked.is_none();
+            Saved::new(Stopped { resumable, ..stopped }, book, lead.base, now_ms)
+        }
+        (None, _, Some(book)) => {
+            let resumable = matches!(&seat.role, Role::Copies(copy) if copy.whole) && !stopped.deserted;
+            Saved::new(Stopped { resumable, ..stopped }, book, book.n, now_ms)
+        }
+        _ => Saved::without_book(stopped),
+    }
+}
+
+impl Resume {
+    /// Reads the saved state of a slot for a node without a mesh: that of such a node, or that of the only member of a cluster.
+    pub fn from_saved(bytes: &Bytes) -> Option<Resume> {
+        let Some(saved) = Saved::decode(bytes) else { return Resume::decode(bytes.clone()) };
+        let was_alone = saved.stopped.resumable && saved.stopped.term.triple.replica.is_none();
+        saved.to_resume().filter(|_| was_alone)
+    }
 }

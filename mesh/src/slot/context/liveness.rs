@@ -4,7 +4,6 @@
 //! timers, and not at all right after they were late themselves (`mesh.md` 3 (a): a sick observer doubts itself first).
 
 use std::{
-    cmp::Reverse,
     collections::{BTreeMap, BTreeSet},
     sync::Arc,
     time::{Duration, Instant},
@@ -13,10 +12,7 @@ use std::{
 use crate::{
     LANES, MemberState, NodeId, Table, View,
     slot::Slots,
-    wire::{
-        message::Control,
-        triple::{Life, Triple},
-    },
+    wire::{message::Control, triple::Life},
 };
 
 /// Who was heard this lately may get a seat.
@@ -25,16 +21,6 @@ pub(crate) const HEARD: Duration = Duration::from_millis(700);
 const COLD: Duration = Duration::from_secs(5);
 
 impl Slots {
-    /// The seats of a slot that this node opens. The replica is a node with a working store, preferably the one that already
-    /// holds the most of the slot.
-    pub(crate) fn seats_for(&self, number: u16, now: Instant) -> Triple {
-        let mut others = self.cx.liveness.candidates(number, now);
-        others.sort_by_key(|life| {
-            (self.cx.stores.peer_has_failed(life.node), Reverse(self.dormant.last_on(number, life.node)))
-        });
-        Triple { owner: self.cx.me(), replica: others.first().copied(), witness: others.get(1).copied() }
-    }
-
     /// Call this before [`Slots::handle_timeout`], with the bytes received from each peer so far. A peer's heartbeats may be queued
     /// behind a large frame, so any bytes from it count as one.
     pub fn look_at_traffic(&mut self, received: impl Fn(NodeId) -> u64, now: Instant) {
@@ -47,7 +33,7 @@ impl Slots {
             self.cx.send_store_state(node, u16::from(lane));
         }
         self.terms.say_terms(node, |_| true, &mut self.cx);
-        self.advertise(node, |_| true);
+        self.cold_start.advertise(node, |_| true, &mut self.cx);
         let (shard, of) = (self.cx.config.shard, self.cx.config.shards);
         for lane in 0..LANES {
             self.cx.send(node, u16::from(lane), Control::Told { shard, of, lane }.encode());

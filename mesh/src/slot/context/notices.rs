@@ -8,10 +8,7 @@ impl Slots {
             Notice::Store { failed } => self.cx.stores.note_peer(from, failed),
             Notice::Progress => self.cx.stats.progress.note_peer(),
             Notice::Holding { slot, holding } => {
-                // A peer repeats its holding for as long as it sees no owner.
-                if self.cx.liveness.is_linked(from) && self.terms.is_ownerless(slot, &self.cx) {
-                    self.dormant.note(slot, from, holding);
-                }
+                self.cold_start.handle_holding(from, slot, holding, &self.terms, &self.cx)
             }
         }
     }

@@ -77,8 +77,8 @@ impl Slots {
                     // Whoever was to bring its frames there will not.
                     return self.hear(number, other.triple.owner, other, now, now_ms);
                 }
-                if gone && self.terms.is_ownerless(number, &self.cx) && self.note_own_holding(number) {
-                    self.send_holding(&self.cx.current_peers(), number);
+                if gone && self.terms.is_ownerless(number, &self.cx) {
+                    self.cold_start.handle_orphaned(number, &mut self.cx);
                 }
                 self.backfill.tend_offer(number, owner, now, &mut self.terms, &mut self.cx);
             }
