@@ -25,10 +25,11 @@ mod moves;
 mod term_state;
 mod terms;
 
+pub(crate) use failover::{check_owner, check_replica};
 pub(crate) use moves::Moves;
 pub(crate) use term_state::{Copy, Durability, Hole, Lead, Role, Seat, Source};
-pub(crate) use terms::Terms;
-use terms::{Previous, Transition};
+use terms::Previous;
+pub(crate) use terms::{Terms, Transition};
 
 impl Slots {
     /// A new view: slots may change hands.
@@ -36,7 +37,7 @@ impl Slots {
         self.cx.timers.set_time(now, now_ms);
         self.cx.timers.start_ticking(now);
         self.cx.liveness.note_view(view, now);
-        self.note_members(now);
+        self.presence.handle_table(&view.table, now);
         let numbers: Vec<u16> = self.slots.followers().map(|(number, _)| number).collect();
         for number in numbers {
             self.reassign(number, now);
@@ -55,7 +56,8 @@ impl Slots {
         }
         self.cx.pace.forget_overflows(node);
         self.slots.resubscribe(node, |_| true, &self.terms, now, &mut self.cx);
-        self.say_presence_again(node, now, now_ms);
+        self.presence.handle_link_up(node, now);
+        self.perform_presence(now, now_ms);
     }
 
     /// The link to `node` is down: it gets nothing until it asks again, and its streams are broken.
@@ -65,7 +67,8 @@ impl Slots {
         self.cold_start.handle_link_down(node);
         self.cx.pace.forget_overflows(node);
         self.slots.handle_link_down(node, now, &mut self.cx);
-        self.lose_presence(node, now, now_ms);
+        self.presence.handle_link_down(node, now);
+        self.perform_presence(now, now_ms);
     }
 
     /// A frame for `node` was dropped because this lane to it is full. What it owns of the lane's slots gets our publishes
@@ -73,7 +76,7 @@ impl Slots {
     pub fn handle_send_failed(&mut self, node: NodeId, lane: u8, now: Instant) {
         self.slots.handle_overflow(node, lane, now, &mut self.cx);
         self.terms.replicate_again(node, lane);
-        self.lose_presence_words(node, lane, now);
+        self.presence.distrust(node, |number| lane_of(number) == lane, now);
         self.cx.pace.note_overflow(node, lane);
         self.cx.timers.sweep_soon(now);
     }
@@ -83,7 +86,8 @@ impl Slots {
         let of = u16::from(of.max(1));
         let meant = |number: u16| number % of == u16::from(shard) && lane_of(number) == lane;
         self.slots.resubscribe(from, meant, &self.terms, now, &mut self.cx);
-        self.resync_presence(from, meant, now, now_ms);
+        self.presence.resync(from, meant, now);
+        self.perform_presence(now, now_ms);
     }
 
     /// A slot that is led elsewhere: follow who leads it now.
@@ -335,6 +339,49 @@ impl Slots {
         self.terms.assume(number, term, Role::Leads(Lead { base: book.n, stays_until, ..Lead::default() }));
         self.take_over(number, book, None, now, now_ms);
         self.begin(number, now_ms);
+    }
+
+    /// A slot that a client needs and this node does not own: opens it if that is this node's task, else follows its owner.
+    pub(crate) fn open_or_follow(&mut self, number: u16) {
+        let Some(now) = self.cx.timers.now() else { return };
+        if self.terms.is_ownerless(number, &self.cx) && self.owner_of(number) == Some(self.cx.config.node) {
+            self.open_ownerless(number, now, self.cx.timers.now_ms());
+        }
+        self.reassign(number, now);
+    }
+
+    /// A replica has caught up: its slot takes the next step and waiting slots start, without waiting for the next tick.
+    pub(crate) fn continue_moves(&mut self, number: u16, now: Instant, now_ms: u64) {
+        self.moves.finish(number);
+        let mut next = Some(number);
+        while let Some(number) = next.filter(|_| !self.cx.liveness.is_stopping(now)) {
+            let is_free = |seat: &Seat| seat.voted.is_none() && seat.lead().is_some_and(|lead| lead.merge.is_none());
+            if self.terms.get(number).is_some_and(is_free) {
+                self.change_seats(number, now, now_ms);
+            }
+            next = self.moves.next_waiting();
+        }
+    }
+
+    /// Requests the wanted replica set; one with another owner only when all frames are committed.
+    pub(crate) fn change_seats(&mut self, number: u16, now: Instant, now_ms: u64) {
+        let wanted = self.moves.next_replica_set(number, &self.terms, now, &self.cx);
+        let hands_over = wanted.is_some_and(|triple| triple.owner != self.cx.me());
+        let (Some(book), Some(lead)) = (self.slots.book(number), self.terms.lead_mut(number)) else {
+            return;
+        };
+        if hands_over && !(book.tail.is_empty() && lead.acked == Some(book.n)) {
+            lead.busy_looks = lead.busy_looks.saturating_add(1);
+            return;
+        }
+        let was_busy = std::mem::take(&mut lead.busy_looks) > 0;
+        if let Some(triple) = wanted {
+            let transition = self.terms.ask(number, triple, now, &mut self.cx);
+            self.apply(number, transition, now, now_ms);
+        }
+        if was_busy {
+            self.publish_held(number, now, now_ms);
+        }
     }
 }
 

@@ -256,7 +256,7 @@ impl Presence {
     }
 
     /// A node cannot be reached: its members are ghosts where we list them, and what it owns waits for it.
-    fn handle_link_down(&mut self, node: NodeId, now: Instant) {
+    pub(super) fn handle_link_down(&mut self, node: NodeId, now: Instant) {
         let me = self.me;
         let owned = self.rolls.iter_mut().filter(|(_, roll)| roll.owner == Some(me));
         let rooms: Vec<RoomKey> = owned.map(|(room, _)| room.clone()).collect();
@@ -277,7 +277,7 @@ impl Presence {
         [self.wake_at, self.settle_at, leave_at].into_iter().flatten().min()
     }
 
-    fn handle_timeout(&mut self, now: Instant) {
+    pub(super) fn handle_timeout(&mut self, now: Instant) {
         self.taken.retain(|_, until| now < *until);
         let settles = self.settle_at.is_some_and(|at| at <= now);
         self.settle_at = self.settle_at.filter(|_| !settles);

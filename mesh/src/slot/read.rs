@@ -122,7 +122,7 @@ impl Slots {
         if self.reads.is_running(read) {
             self.reader().handle_fetched(read, body, now_ms);
         } else {
-            self.handle_fetched_presence(read, body);
+            self.presence.handle_fetched(read, body, &mut self.cx);
         }
     }
 

@@ -8,7 +8,7 @@ use std::time::Instant;
 use super::{
     Scanned, Slots,
     context::{Due, Scanner, lane_of},
-    election::Role,
+    election::{Role, Transition, check_owner, check_replica},
     pubsub::say_leases,
     replication::serve_scanned,
 };
@@ -16,6 +16,9 @@ use crate::wire::{
     message::Control,
     triple::{Life, Say, TermId},
 };
+
+/// In every so many looks it is made sure that presence has the right owners: what is known of nodes may change by itself.
+const PRESENCE_TICKS: u32 = 5;
 
 impl Slots {
     /// When `handle_timeout` wants to be called.
@@ -32,7 +35,8 @@ impl Slots {
         for number in numbers {
             self.retry(number, now, now_ms);
         }
-        self.wake_presence(now, now_ms);
+        self.presence.handle_timeout(now);
+        self.perform_presence(now, now_ms);
         if let Some(sweep) = self.cx.timers.begin_sweep(self.cx.config.shards, now) {
             self.slots.sweep(sweep, now, now_ms, &mut self.cx);
             self.tell_resync();
@@ -135,5 +139,64 @@ impl Slots {
     /// over to a replica that is in sync.
     pub fn handle_store_loss(&mut self) {
         self.backfill.handle_store_loss(&mut self.terms, &mut self.cx);
+    }
+
+    /// Looks at all seats.
+    pub(crate) fn tick(&mut self, now: Instant, now_ms: u64) {
+        self.cx.timers.set_time(now, now_ms);
+        if !self.cx.begin_tick(now) {
+            return;
+        }
+        self.moves.recount(&self.terms);
+        let numbers: Vec<u16> = self.terms.iter().map(|(number, _)| *number).collect();
+        for number in numbers {
+            self.tend(number, now, now_ms);
+        }
+        self.tend_dormant(now, now_ms);
+        let unled: Vec<u16> = self.slots.followers().map(|(number, _)| number).collect();
+        for number in unled {
+            self.open_or_follow(number);
+        }
+        self.backfill.ask_for_copies(&self.terms, &mut self.cx);
+        self.reads.give_up(&mut self.terms, now, &mut self.cx.outputs);
+        for (room, asker) in self.reads.take_retries() {
+            self.read_again(&room, asker, now, now_ms);
+        }
+        self.cx.timers.end_tick();
+        let look = self.terms.take_owners_changed() || self.cx.timers.every(PRESENCE_TICKS, 0);
+        if look && self.presence.is_misled(|slot| self.owner_of(slot)) {
+            self.reassign_presence(now, now_ms);
+        }
+    }
+
+    /// Runs the check that belongs to this node's role in the slot, and acts on its result.
+    fn tend(&mut self, number: u16, now: Instant, now_ms: u64) {
+        if let Some(mut owner) = self.owner(number) {
+            owner.give_up_publishes(now);
+        }
+        let Slots { terms, slots, backfill, cold_start, cx, .. } = self;
+        let Some(seat) = terms.get(number).filter(|_| !cx.liveness.is_stopping(now)) else { return };
+        let transition = match seat.role {
+            Role::Leads(_) => check_owner(number, terms, slots, now, cx),
+            Role::Copies(_) => check_replica(number, terms, backfill, now, cx),
+            // Nobody else has these frames.
+            Role::Watches(Some(_)) if terms.is_ownerless(number, cx) => Transition::NewLineage,
+            Role::Watches(Some(_)) => Transition::Stay,
+            Role::Watches(None) => {
+                let owner = seat.term.triple.owner;
+                let gone = cx.liveness.is_gone(owner);
+                if let Some(other) = terms.rival(number).filter(|_| gone) {
+                    // Whoever was to bring its frames there will not.
+                    terms.hear(number, other.triple.owner, other, slots, now, cx)
+                } else {
+                    if gone && terms.is_ownerless(number, cx) {
+                        cold_start.handle_orphaned(number, cx);
+                    }
+                    backfill.tend_offer(number, owner, now, terms, cx);
+                    Transition::Stay
+                }
+            }
+        };
+        self.apply(number, transition, now, now_ms);
     }
 }

@@ -13,9 +13,9 @@ use bytestring::ByteString;
 
 use super::{Effect, Member, Presence, roll::Stream};
 use crate::{
-    NodeId, SLOTS,
+    NodeId, SLOTS, Table,
     room::RoomKey,
-    slot::{Answer, Ask, Output, Slots, Want, context::lane_of, read::PendingJoin},
+    slot::{Answer, Ask, Output, Slots, Want, context::Context, read::PendingJoin},
     wire::{
         message::{Control, DecodeError},
         presence::Said,
@@ -76,6 +76,55 @@ impl Presence {
             Some(_) | None => self.settle_at.is_none(),
         }
     }
+
+    /// Replies with the local list if this node owns the room or its list is complete, and otherwise requests it from the owner.
+    pub(crate) fn request_roster(&mut self, room: &RoomKey, owner: Option<NodeId>, ask: Ask, cx: &mut Context) {
+        let roster = self.roster(room);
+        let followed = self.rolls.contains_key(room) && !roster.partial;
+        let elsewhere = owner.filter(|owner| *owner != cx.config.node);
+        match elsewhere {
+            Some(from) if !followed && cx.liveness.is_linked(from) => {
+                let read = cx.outputs.fetch(from, Request::Presence { room: room.as_bytes() }.encode());
+                self.asked.insert(read, (room.clone(), ask));
+            }
+            Some(_) if !followed => cx.outputs.answer(ask, Answer::Presence(Roster { partial: true, ..roster })),
+            Some(_) | None => cx.outputs.answer(ask, Answer::Presence(roster)),
+        }
+    }
+
+    /// The owner's answer to `handle_presence`; without one, what is known here has to do.
+    pub(crate) fn handle_fetched(&mut self, read: u64, body: Option<Bytes>, cx: &mut Context) {
+        let Some((room, ask)) = self.asked.remove(&read) else { return };
+        let known = || Roster { partial: true, ..self.roster(&room) };
+        let roster = body.and_then(Roster::decode).unwrap_or_else(known);
+        cx.outputs.answer(ask, Answer::Presence(roster));
+    }
+
+    /// Some roll has another owner than its slot.
+    pub(crate) fn is_misled(&self, owner_of: impl Fn(u16) -> Option<NodeId>) -> bool {
+        let mut owners: BTreeMap<u16, Option<NodeId>> = BTreeMap::new();
+        self.rolls.iter().any(|(room, roll)| {
+            let owner = owners.entry(room.slot()).or_insert_with(|| owner_of(room.slot()));
+            roll.owner != *owner
+        })
+    }
+
+    /// There is another table, and so perhaps there are other nodes.
+    pub(crate) fn handle_table(&mut self, table: &Table, now: Instant) {
+        self.handle_members((0..SLOTS).filter_map(|slot| table.owner(slot)).collect(), now);
+    }
+
+    /// The link to `node` is up: it hears again who is present.
+    pub(crate) fn handle_link_up(&mut self, node: NodeId, now: Instant) {
+        self.ask_ghosts(node);
+        self.say_again(node, |_| true, now);
+    }
+
+    /// Words between `node` and us about these slots were lost.
+    pub(crate) fn resync(&mut self, node: NodeId, meant: impl Fn(u16) -> bool, now: Instant) {
+        self.say_again(node, &meant, now);
+        self.doubt(node, meant, now);
+    }
 }
 
 impl Slots {
@@ -103,36 +152,12 @@ impl Slots {
         self.perform_presence(now, now_ms);
     }
 
-    /// Somebody on `ask.shard` asks who is present in `room`. Answered by `Answer::Presence`.
-    pub fn handle_presence(&mut self, room: &RoomKey, ask: Ask) {
-        let owner = self.owner_of(room.slot());
-        let roster = self.presence.roster(room);
-        let followed = self.presence.rolls.contains_key(room) && !roster.partial;
-        let elsewhere = owner.filter(|owner| *owner != self.cx.config.node);
-        match elsewhere {
-            Some(from) if !followed && self.cx.liveness.is_linked(from) => {
-                let read = self.cx.outputs.fetch(from, Request::Presence { room: room.as_bytes() }.encode());
-                self.presence.asked.insert(read, (room.clone(), ask));
-            }
-            Some(_) if !followed => self.cx.outputs.answer(ask, Answer::Presence(Roster { partial: true, ..roster })),
-            Some(_) | None => self.cx.outputs.answer(ask, Answer::Presence(roster)),
-        }
-    }
-
     /// Another node asks who is present; `request` is the driver's name for it. Answered by `Output::Respond`.
     pub(crate) fn handle_presence_request(&mut self, request: u64, room: &[u8]) {
         let room = RoomKey::from_bytes(Bytes::copy_from_slice(room));
         let room = room.filter(|room| self.owner_of(room.slot()) == Some(self.cx.config.node));
         let body = room.map_or(Bytes::from_static(&[0]), |room| self.presence.roster(&room).encode());
         self.cx.outputs.respond(request, body);
-    }
-
-    /// The owner's answer to `handle_presence`; without one, what is known here has to do.
-    pub(crate) fn handle_fetched_presence(&mut self, read: u64, body: Option<Bytes>) {
-        let Some((room, ask)) = self.presence.asked.remove(&read) else { return };
-        let known = || Roster { partial: true, ..self.presence.roster(&room) };
-        let roster = body.and_then(Roster::decode).unwrap_or_else(known);
-        self.cx.outputs.answer(ask, Answer::Presence(roster));
     }
 
     /// What another node says.
@@ -154,14 +179,6 @@ impl Slots {
         Ok(())
     }
 
-    /// There is another table, and so perhaps there are other nodes.
-    pub(crate) fn note_members(&mut self, now: Instant) {
-        if let Some(table) = self.cx.liveness.table() {
-            let here = (0..SLOTS).filter_map(|slot| table.owner(slot)).collect();
-            self.presence.handle_members(here, now);
-        }
-    }
-
     /// Slots may have changed hands.
     pub(crate) fn reassign_presence(&mut self, now: Instant, now_ms: u64) {
         let alone = self.cx.liveness.linked().next().is_none();
@@ -171,15 +188,6 @@ impl Slots {
         self.perform_presence(now, now_ms);
     }
 
-    /// Some roll has another owner than its slot.
-    pub(crate) fn presence_is_misled(&self) -> bool {
-        let mut owners: BTreeMap<u16, Option<NodeId>> = BTreeMap::new();
-        self.presence.rolls.iter().any(|(room, roll)| {
-            let owner = owners.entry(room.slot()).or_insert_with(|| self.owner_of(room.slot()));
-            roll.owner != *owner
-        })
-    }
-
     /// Which process of `node` the link leads to that is about to come up: call this before `handle_link_up`. Members of an
     /// earlier one have left.
     pub fn handle_generation(&mut self, node: NodeId, generation: u64, now: Instant, now_ms: u64) {
@@ -187,43 +195,8 @@ impl Slots {
         self.perform_presence(now, now_ms);
     }
 
-    /// The link to `node` is up: it hears again who is present.
-    pub(crate) fn say_presence_again(&mut self, node: NodeId, now: Instant, now_ms: u64) {
-        self.presence.ask_ghosts(node);
-        self.presence.say_again(node, |_| true, now);
-        self.perform_presence(now, now_ms);
-    }
-
-    /// Words between `node` and us about these slots were lost.
-    pub(crate) fn resync_presence(&mut self, node: NodeId, meant: impl Fn(u16) -> bool, now: Instant, now_ms: u64) {
-        self.presence.say_again(node, &meant, now);
-        self.presence.doubt(node, meant, now);
-        self.perform_presence(now, now_ms);
-    }
-
-    /// What was said to `node` in that lane did not reach it.
-    pub(crate) fn lose_presence_words(&mut self, node: NodeId, lane: u8, now: Instant) {
-        self.presence.distrust(node, |number| lane_of(number) == lane, now);
-    }
-
-    /// The slot's owner did not take what it was told.
-    pub(crate) fn distrust_presence(&mut self, node: NodeId, slot: u16, now: Instant) {
-        self.presence.distrust(node, |number| number == slot, now);
-    }
-
-    /// The link to `node` is down.
-    pub(crate) fn lose_presence(&mut self, node: NodeId, now: Instant, now_ms: u64) {
-        self.presence.handle_link_down(node, now);
-        self.perform_presence(now, now_ms);
-    }
-
-    /// Does what is due.
-    pub(crate) fn wake_presence(&mut self, now: Instant, now_ms: u64) {
-        self.presence.handle_timeout(now);
-        self.perform_presence(now, now_ms);
-    }
-
-    fn perform_presence(&mut self, now: Instant, now_ms: u64) {
+    /// Turns the effects of `Presence` into outputs, and lets the joins of listed members proceed.
+    pub(crate) fn perform_presence(&mut self, now: Instant, now_ms: u64) {
         while let Some(effect) = self.presence.effects.pop_front() {
             match effect {
                 Effect::Send { to, room, bytes } => self.cx.send(to, room.slot(), bytes),
@@ -235,5 +208,11 @@ impl Slots {
                 Effect::Refuse { ask, why } => self.cx.outputs.answer(ask, Answer::Joined(Err(why))),
             }
         }
+    }
+
+    /// Somebody on `ask.shard` asks who is present in `room`. Answered by `Answer::Presence`.
+    pub fn handle_presence(&mut self, room: &RoomKey, ask: Ask) {
+        let owner = self.owner_of(room.slot());
+        self.presence.request_roster(room, owner, ask, &mut self.cx);
     }
 }

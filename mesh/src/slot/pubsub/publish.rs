@@ -166,19 +166,6 @@ impl Slots {
         }
     }
 
-    /// Tells those of this node who have waited long enough for a slot that it leads, also while it gives way.
-    pub(crate) fn give_up_publishes(&mut self, number: u16, now: Instant) {
-        if let Some(book) = self.slots.book_mut(number) {
-            for ask in book.overdue(now) {
-                self.cx.outputs.answer(ask, Answer::Published(Err(Refusal::Timeout)));
-            }
-        }
-        let lead = self.terms.lead_mut(number);
-        for (ask, refusal) in lead.map(|lead| lead.held.give_up(now)).unwrap_or_default() {
-            self.cx.outputs.answer(ask, refusal);
-        }
-    }
-
     /// Commits what it can, then sends the replica the frames that now fit into its window.
     pub(crate) fn flush(&mut self, number: u16, now_ms: u64) {
         self.release_tail(number, now_ms);

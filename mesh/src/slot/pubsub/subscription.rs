@@ -92,7 +92,7 @@ impl Slots {
             }
             Control::NotOwner { slot } => {
                 self.slots.say_again(from, slot, now, &mut self.cx);
-                self.distrust_presence(from, slot, now);
+                self.presence.distrust(from, |number| number == slot, now);
             }
             Control::Resend { slot } => self.slots.say_again(from, slot, now, &mut self.cx),
             Control::Resync { shard, of, lane } => self.handle_resync(from, (shard, of), lane, now, now_ms),

@@ -2,15 +2,18 @@
 //!
 //! The steps that every publish takes (replicate, acknowledge, commit) are in `pubsub::publish`.
 
+use std::time::Instant;
+
 use crate::{
     NodeId,
     slot::{
+        Answer,
         context::{Context, Due},
         election::{Seat, Terms},
         log::Book,
         pubsub::OpenSlots,
     },
-    wire::triple::Say,
+    wire::{message::Refusal, triple::Say},
 };
 
 /// A slot that this node owns in its current term: the term state and the log, borrowed together.
@@ -83,6 +86,16 @@ impl<'a> Owner<'a> {
         let term = self.seat.term;
         if let Some(replica) = term.triple.replica {
             self.cx.say(self.number, replica, Say::Shown { term: term.id, n: self.book.shown });
+        }
+    }
+
+    /// Tells those of this node who have waited long enough for a slot that it leads, also while it gives way.
+    pub(crate) fn give_up_publishes(&mut self, now: Instant) {
+        for ask in self.book.overdue(now) {
+            self.cx.outputs.answer(ask, Answer::Published(Err(Refusal::Timeout)));
+        }
+        for (ask, refusal) in self.seat.lead_mut().map(|lead| lead.held.give_up(now)).unwrap_or_default() {
+            self.cx.outputs.answer(ask, refusal);
         }
     }
 }
