@@ -11,7 +11,7 @@
 //!   (`keeping`); who is owner and who replica is decided by votes (`terms`);
 //! - where continuity cannot be proved a slot starts a new lineage, which every live member is told (`Output::Gap`).
 
-use std::{collections::BTreeMap, time::Duration};
+use std::collections::BTreeMap;
 
 use bytes::Bytes;
 
@@ -20,6 +20,7 @@ use crate::{NodeId, wire::message::Refusal};
 mod api;
 mod cold_start;
 mod context;
+mod dispatch;
 mod election;
 mod log;
 mod partition;
@@ -35,7 +36,7 @@ mod tick;
 pub use api::{Answer, Config, Effect, Output, Publish};
 use cold_start::ColdStart;
 pub use cold_start::StoredSlot;
-use context::Context;
+use context::{Context, Due};
 use election::{Moves, Terms};
 pub use log::{Ask, Found, History, Keep, Limits, Resume, Retention, Scanned, Stamp, Want};
 use presence::Presence;
@@ -43,7 +44,7 @@ use presence::Presence;
 pub(crate) use presence::assert_one_form;
 pub use presence::{Change, Member, Roster};
 pub use pubsub::News;
-use pubsub::{Follower, Occupancy, OpenSlots, Slot, count_from};
+use pubsub::{Follower, Occupancy, OpenSlots, Slot, count_from, say_leases};
 use read::Reads;
 #[cfg(fuzzing)]
 pub(crate) use replication::assert_one_page;
@@ -53,35 +54,63 @@ pub use status::{COPIES, Census, Handover, HandoverWatch};
 /// All slots of one shard of one node. See the module.
 #[derive(Debug)]
 pub struct Slots {
+    /// Configuration, time, failure detection, output and the store.
     cx: Context,
-    moves: Moves,
+    /// The log of each owned slot, and the subscriptions in each other one.
     slots: OpenSlots,
-    presence: Presence,
-    next_oseq: u64,
+    /// This node's term, vote and role in each slot.
     terms: Terms,
-    occupancy: Occupancy,
+    /// Planned changes of replica sets.
+    moves: Moves,
+    /// Transfers of history to replicas.
     backfill: Backfill,
-    reads: Reads,
+    /// Saved state, and slots that have history but no owner.
     cold_start: ColdStart,
+    /// Joins and history reads in flight.
+    reads: Reads,
+    /// The member list of each room with presence.
+    presence: Presence,
+    /// The rooms that were reported as occupied.
+    occupancy: Occupancy,
+    /// The sequence number of this shard's last publish.
+    next_oseq: u64,
 }
 
 impl Slots {
     /// No slot is open yet; each opens when it is first used.
     pub fn new(mut config: Config) -> Slots {
-        let next_oseq = count_from(config.generation);
-
         Slots {
+            slots: OpenSlots::default(),
+            terms: Terms::new(config.seed),
+            moves: Moves::default(),
+            backfill: Backfill::default(),
             cold_start: ColdStart::new(std::mem::take(&mut config.resume)),
             reads: Reads::default(),
-            backfill: Backfill::default(),
-            occupancy: Occupancy::default(),
-            terms: Terms::new(config.seed),
             presence: Presence::new(config.node, config.limits.ghost),
-            moves: Moves::default(),
-            slots: OpenSlots::default(),
-            next_oseq,
+            occupancy: Occupancy::default(),
+            next_oseq: count_from(config.generation),
             cx: Context::new(config),
         }
+    }
+
+    /// Attaches a durable store; call it before any other input. `stored` lists this shard's slots, and is `None` if the store
+    /// cannot be read yet.
+    ///
+    /// The driver must then use [`Slots::poll_effect`], and its store must answer [`Output::Scan`](super::Output::Scan) in
+    /// order of offsets, with the offset as its cursor.
+    pub fn restore(&mut self, stored: Option<&BTreeMap<u16, StoredSlot>>) {
+        self.cold_start.restore(stored, &mut self.cx);
+    }
+
+    /// Sets the number of other nodes that this one was configured to find. While some are missing and no slot has an owner, a node
+    /// that has just started waits for them before it starts a lineage.
+    pub fn set_expected_peers(&mut self, peers: usize) {
+        self.cold_start.set_expected_peers(peers);
+    }
+
+    /// From now on news are kept for `take_news`.
+    pub fn keep_news(&mut self) {
+        self.occupancy = Occupancy::enabled();
     }
 
     /// Whether the store takes frames. While it does not, slots owned here refuse what would have to be kept, whoever
@@ -95,6 +124,11 @@ impl Slots {
     /// grows, and at `limit` replicas stop acknowledging, which stops their owners.
     pub fn set_store_queue(&mut self, queued: usize, limit: usize) {
         self.cx.stores.set_queue(queued, limit);
+    }
+
+    /// Whether `poll_output` has something.
+    pub fn has_output(&self) -> bool {
+        !self.cx.outputs.is_empty() || self.cx.outputs.has_due() || self.cx.stores.has_acks_to_release()
     }
 
     /// The next thing to do.
@@ -117,25 +151,33 @@ impl Slots {
         }
     }
 
-    /// Messages of other nodes that were stamped here since the last call; repeats are not counted.
-    pub fn take_released_for_peers(&mut self) -> u64 {
-        std::mem::take(&mut self.cx.stats.released_for_peers)
+    /// Says what a turn has brought: acks to owners, to replicas what was shown, and to lessees who wants their rooms.
+    fn say_due(&mut self) {
+        let (mut acks, shown) = (self.cx.outputs.take_due(Due::Ack), self.cx.outputs.take_due(Due::Commit));
+        if self.cx.stores.has_acks_to_release() {
+            acks.append(&mut self.cx.stores.release_acks());
+        }
+        for number in acks {
+            if let Some(seat) = self.terms.get_mut(number) {
+                seat.send_ack(number, &mut self.cx);
+            }
+        }
+        for number in shown {
+            if let Some(mut owner) = self.owner(number) {
+                owner.send_commit();
+            }
+        }
+        for number in self.cx.outputs.take_due(Due::Leases) {
+            let Some(book) = self.slots.book_mut(number) else { continue };
+            self.occupancy.compare(number, book);
+            say_leases(book, &mut self.cx);
+        }
     }
 
-    /// Volatile messages that could not be sent to a node since the last call: no link, or nobody leads the slot.
-    pub fn take_unreached(&mut self) -> u64 {
-        std::mem::take(&mut self.cx.stats.unreached)
-    }
-
-    /// How long slots stood still that this node handed over since the last call: from its last frame until it heard the next
-    /// owner as its replica, which shows what it stamps from then on.
-    pub fn take_freezes(&mut self) -> Vec<Duration> {
-        std::mem::take(&mut self.cx.stats.freezes)
-    }
-
-    /// Rooms this shard asked other owners for.
-    pub fn followed_rooms(&self) -> usize {
-        self.slots.followers().map(|(_, follower)| follower.rooms().len()).sum()
+    /// The state of each slot that a cluster node stores at a graceful shutdown, for [`StoredSlot::saved`]. All effects must have
+    /// been performed, and the slots must get no further input.
+    pub fn save(&self, now_ms: u64) -> BTreeMap<u16, Bytes> {
+        self.cold_start.save(&self.terms, &self.slots, now_ms, &self.cx)
     }
 
     /// What a node without a mesh saves of each slot at a graceful shutdown; slots that were never opened keep their state. A
@@ -144,9 +186,19 @@ impl Slots {
         self.cold_start.to_resume(&self.slots)
     }
 
-    /// Whether `poll_output` has something.
-    pub fn has_output(&self) -> bool {
-        !self.cx.outputs.is_empty() || self.cx.outputs.has_due() || self.cx.stores.has_acks_to_release()
+    /// Opens the slot at its first use. A node without a mesh owns it; any other subscribes to it, or becomes its first owner.
+    fn open(&mut self, number: u16) {
+        if self.slots.get(number).is_some() {
+            return;
+        }
+        if self.cx.liveness.table().is_none() {
+            let book = self.cold_start.open_alone(number, &mut self.terms, &mut self.cx);
+            self.slots.insert(number, Slot::Owner(book));
+        } else {
+            let owner = self.owner_of(number);
+            self.slots.insert(number, Slot::Follower(Follower::new(number, owner)));
+            self.open_or_follow(number);
+        }
     }
 
     /// The node that orders the slot or is about to: by its term, else by what the disks hold, else by the ring.
@@ -163,43 +215,8 @@ impl Slots {
         holder.map(|life| life.node).or_else(|| self.cold_start.dormant().opener(slot)).or_else(by_ring)
     }
 
-    fn slot(&mut self, number: u16) -> &mut Slot {
-        if self.slots.get(number).is_none() {
-            if self.cx.liveness.table().is_none() {
-                let book = self.cold_start.open_alone(number, &mut self.terms, &mut self.cx);
-                self.slots.insert(number, Slot::Owner(book));
-            } else {
-                let owner = self.owner_of(number);
-                self.slots.insert(number, Slot::Follower(Follower::new(number, owner)));
-                self.open_or_follow(number);
-            }
-        }
-        self.slots.entry(number)
-    }
-
     /// The owner's view of a slot, if this node owns it in a term.
     fn owner(&mut self, number: u16) -> Option<Owner<'_>> {
         Owner::of(number, &mut self.terms, &mut self.slots, &mut self.cx)
-    }
-
-    /// Attaches a durable store; call it before any other input. `stored` lists this shard's slots, and is `None` if the store
-    /// cannot be read yet.
-    ///
-    /// The driver must then use [`Slots::poll_effect`], and its store must answer [`Output::Scan`](super::Output::Scan) in
-    /// order of offsets, with the offset as its cursor.
-    pub fn restore(&mut self, stored: Option<&BTreeMap<u16, StoredSlot>>) {
-        self.cold_start.restore(stored, &mut self.cx);
-    }
-
-    /// Sets the number of other nodes that this one was configured to find. While some are missing and no slot has an owner, a node
-    /// that has just started waits for them before it starts a lineage.
-    pub fn set_expected_peers(&mut self, peers: usize) {
-        self.cold_start.set_expected_peers(peers);
-    }
-
-    /// The state of each slot that a cluster node stores at a graceful shutdown, for [`StoredSlot::saved`]. All effects must have
-    /// been performed, and the slots must get no further input.
-    pub fn save(&self, now_ms: u64) -> BTreeMap<u16, Bytes> {
-        self.cold_start.save(&self.terms, &self.slots, now_ms, &self.cx)
     }
 }

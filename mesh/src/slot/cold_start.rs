@@ -8,7 +8,7 @@ use std::{cmp::Reverse, collections::BTreeMap, time::Instant};
 use bytes::Bytes;
 
 use super::{
-    Resume, Slots,
+    Resume,
     context::Context,
     election::Terms,
     log::Book,
@@ -67,29 +67,17 @@ pub(crate) enum Opening {
     NewLineage,
 }
 
-impl Slots {
-    /// Advertises the dormant slots, and opens those that are this node's to open.
-    pub(crate) fn tend_dormant(&mut self, now: Instant, now_ms: u64) {
-        let peers = self.cx.current_peers();
-        for number in self.cold_start.begin_tick() {
-            if self.cold_start.tend(number, &peers, &self.terms, &mut self.cx) {
-                self.open_ownerless(number, now, now_ms);
-            }
-        }
-    }
-}
-
 impl ColdStart {
-    pub(crate) fn new(resume: BTreeMap<u16, Resume>) -> ColdStart {
+    pub(super) fn new(resume: BTreeMap<u16, Resume>) -> ColdStart {
         ColdStart { dormant: Dormant::default(), saved: BTreeMap::new(), resume, expected_peers: 0 }
     }
 
-    pub(crate) fn set_expected_peers(&mut self, peers: usize) {
+    pub(super) fn set_expected_peers(&mut self, peers: usize) {
         self.expected_peers = peers;
     }
 
     /// Reads the markers and the saved state that the store lists. A slot with frames or saved state becomes dormant.
-    pub(crate) fn restore(&mut self, stored: Option<&BTreeMap<u16, StoredSlot>>, cx: &mut Context) {
+    pub(super) fn restore(&mut self, stored: Option<&BTreeMap<u16, StoredSlot>>, cx: &mut Context) {
         cx.stores.attach();
         let Some(stored) = stored else { return };
         cx.disk.list(stored.iter().map(|(number, slot)| (*number, slot.last, slot.marker.as_ref())));
@@ -102,7 +90,7 @@ impl ColdStart {
     }
 
     /// Encodes the state of each slot for a graceful shutdown.
-    pub(crate) fn save(&self, terms: &Terms, slots: &OpenSlots, now_ms: u64, cx: &Context) -> BTreeMap<u16, Bytes> {
+    pub(super) fn save(&self, terms: &Terms, slots: &OpenSlots, now_ms: u64, cx: &Context) -> BTreeMap<u16, Bytes> {
         let current = terms
             .iter()
             .map(|(number, seat)| (*number, save_seat(seat, slots.book(*number), now_ms, cx.me()).encode()));
@@ -111,7 +99,7 @@ impl ColdStart {
     }
 
     /// The state of each slot for the graceful shutdown of a node without a mesh.
-    pub(crate) fn to_resume(&self, slots: &OpenSlots) -> BTreeMap<u16, Resume> {
+    pub(super) fn to_resume(&self, slots: &OpenSlots) -> BTreeMap<u16, Resume> {
         let mut resume = self.resume.clone();
         for (number, slot) in slots.iter() {
             match slot {
@@ -123,7 +111,7 @@ impl ColdStart {
     }
 
     /// A slot of a node that has no others.
-    pub(crate) fn open_alone(&mut self, number: u16, terms: &mut Terms, cx: &mut Context) -> Book {
+    pub(super) fn open_alone(&mut self, number: u16, terms: &mut Terms, cx: &mut Context) -> Book {
         let book = match self.resume.remove(&number) {
             Some(resume) => Book::resume(resume, cx.config.started_ms),
             None => {
@@ -136,7 +124,7 @@ impl ColdStart {
     }
 
     /// This node enters a term, which outdates any saved state from before it.
-    pub(crate) fn outdate_saved(&mut self, number: u16, entered: TermId) {
+    pub(super) fn outdate_saved(&mut self, number: u16, entered: TermId) {
         let is_later =
             |saved: &Saved| entered.lineage != saved.stopped.term.id.lineage || entered.number > saved.stopped.highest;
         if self.saved.get(&number).is_some_and(is_later) {
@@ -145,49 +133,49 @@ impl ColdStart {
     }
 
     /// The advertisements of all nodes.
-    pub(crate) fn dormant(&self) -> &Dormant {
+    pub(super) fn dormant(&self) -> &Dormant {
         &self.dormant
     }
 
     /// Records a peer's advertisement.
-    pub(crate) fn handle_holding(&mut self, from: NodeId, slot: u16, holding: Holding, terms: &Terms, cx: &Context) {
+    pub(super) fn handle_holding(&mut self, from: NodeId, slot: u16, holding: Holding, terms: &Terms, cx: &Context) {
         // A peer repeats its holding for as long as it sees no owner.
         if cx.liveness.is_linked(from) && terms.is_ownerless(slot, cx) {
             self.dormant.note(slot, from, holding);
         }
     }
 
-    pub(crate) fn handle_link_down(&mut self, node: NodeId) {
+    pub(super) fn handle_link_down(&mut self, node: NodeId) {
         self.dormant.forget_node(node);
     }
 
     /// A slot has lost its owner and its replica: advertises what this node holds of it, if that is new.
-    pub(crate) fn handle_orphaned(&mut self, number: u16, cx: &mut Context) {
+    pub(super) fn handle_orphaned(&mut self, number: u16, cx: &mut Context) {
         if self.note_own_holding(number, cx) {
             self.send_holding(&cx.current_peers(), number, cx);
         }
     }
 
-    pub(crate) fn own_holding(&self, number: u16, cx: &Context) -> Option<Holding> {
+    fn own_holding(&self, number: u16, cx: &Context) -> Option<Holding> {
         let last = if cx.disk.lists(number) { cx.disk.last(number) } else { 0 };
         let stopped = self.saved.get(&number).map(|saved| saved.stopped);
         (last > 0 || stopped.is_some()).then(|| Holding { last, complete: cx.disk.is_complete(number), stopped })
     }
 
     /// Marks an ownerless slot as dormant if this node has anything of it, and returns whether its holding is new.
-    pub(crate) fn note_own_holding(&mut self, number: u16, cx: &Context) -> bool {
+    fn note_own_holding(&mut self, number: u16, cx: &Context) -> bool {
         let holding = self.own_holding(number, cx).filter(|_| cx.stores.is_attached());
         holding.is_some_and(|holding| self.dormant.note(number, cx.config.node, holding))
     }
 
     /// Advertises to a peer what this node holds of the dormant slots that `meant` selects.
-    pub(crate) fn advertise(&self, node: NodeId, meant: impl Fn(u16) -> bool, cx: &mut Context) {
+    pub(super) fn advertise(&self, node: NodeId, meant: impl Fn(u16) -> bool, cx: &mut Context) {
         for slot in self.dormant.slots().filter(|slot| meant(*slot)) {
             self.send_holding(&[node], slot, cx);
         }
     }
 
-    pub(crate) fn send_holding(&self, nodes: &[NodeId], slot: u16, cx: &mut Context) {
+    fn send_holding(&self, nodes: &[NodeId], slot: u16, cx: &mut Context) {
         let Some(holding) = self.own_holding(slot, cx) else { return };
         for node in nodes {
             cx.send(*node, slot, Notice::Holding { slot, holding }.encode());
@@ -195,13 +183,13 @@ impl ColdStart {
     }
 
     /// Begins a tick: expires old advertisements, and returns the dormant slots.
-    pub(crate) fn begin_tick(&mut self) -> Vec<u16> {
+    pub(super) fn begin_tick(&mut self) -> Vec<u16> {
         self.dormant.tick();
         self.dormant.slots().collect()
     }
 
     /// Advertises a dormant slot to `peers` if that is due, and returns whether this node should open it now.
-    pub(crate) fn tend(&mut self, number: u16, peers: &[NodeId], terms: &Terms, cx: &mut Context) -> bool {
+    pub(super) fn tend(&mut self, number: u16, peers: &[NodeId], terms: &Terms, cx: &mut Context) -> bool {
         if !terms.is_ownerless(number, cx) {
             self.dormant.remove(number);
             return false;
@@ -220,7 +208,7 @@ impl ColdStart {
     }
 
     /// Whether to open a dormant slot that no client is waiting for.
-    pub(crate) fn is_due(&self, number: u16, terms: &Terms, cx: &Context) -> bool {
+    pub(super) fn is_due(&self, number: u16, terms: &Terms, cx: &Context) -> bool {
         let waited =
             self.holders_are_present(number, terms, cx) != Some(false) || self.dormant.age(number) >= ABSENT_TICKS;
         // A member that has not sent its terms yet may own the slot.
@@ -229,7 +217,7 @@ impl ColdStart {
     }
 
     /// Whether the nodes of the last known owner and replica have sent their holdings; `None` if no term is known.
-    pub(crate) fn holders_are_present(&self, number: u16, terms: &Terms, cx: &Context) -> Option<bool> {
+    fn holders_are_present(&self, number: u16, terms: &Terms, cx: &Context) -> Option<bool> {
         let terms = self.dormant.last_term(number).into_iter().chain(terms.term(number));
         let Triple { owner, replica, .. } = terms.max_by_key(|term| term.id.number)?.triple;
         let mut holders = std::iter::once(owner).chain(replica);
@@ -237,7 +225,7 @@ impl ColdStart {
     }
 
     /// Decides how to open an ownerless slot; `None` while other nodes may still bring better evidence.
-    pub(crate) fn opening(
+    pub(super) fn opening(
         &mut self,
         number: u16,
         terms: &Terms,
@@ -267,13 +255,13 @@ impl ColdStart {
     }
 
     /// This node starts a new lineage, so the slot is no longer dormant. Returns its saved log, if that is usable.
-    pub(crate) fn claim(&mut self, number: u16, now: Instant, now_ms: u64, cx: &Context) -> Option<Book> {
+    pub(super) fn claim(&mut self, number: u16, now: Instant, now_ms: u64, cx: &Context) -> Option<Book> {
         self.dormant.remove(number);
         self.take_saved_book(number, now, now_ms, cx)
     }
 
     /// Removes the saved state of a slot and returns its book.
-    pub(crate) fn take_saved_book(&mut self, number: u16, now: Instant, now_ms: u64, cx: &Context) -> Option<Book> {
+    fn take_saved_book(&mut self, number: u16, now: Instant, now_ms: u64, cx: &Context) -> Option<Book> {
         let saved = self.saved.remove(&number)?;
         let intact = cx.disk.complete_log(number) == Some(saved.stopped.term.id.lineage);
         saved.book(&cx.config.limits, now, now_ms).filter(|_| intact)
@@ -281,7 +269,7 @@ impl ColdStart {
 
     /// The seats of a slot that this node opens. The replica is a node with a working store, preferably the one that already
     /// holds the most of the slot.
-    pub(crate) fn seats_for(&self, number: u16, now: Instant, cx: &Context) -> Triple {
+    pub(super) fn seats_for(&self, number: u16, now: Instant, cx: &Context) -> Triple {
         let mut others = cx.liveness.candidates(number, now);
         others.sort_by_key(|life| {
             (cx.stores.peer_has_failed(life.node), Reverse(self.dormant.last_on(number, life.node)))

@@ -19,7 +19,6 @@ use crate::{
 
 mod disk;
 mod liveness;
-mod notices;
 mod outputs;
 mod pace;
 mod scans;
@@ -56,7 +55,7 @@ pub(crate) struct Context {
 }
 
 impl Context {
-    pub(crate) fn new(config: Config) -> Context {
+    pub(super) fn new(config: Config) -> Context {
         let me = Life { node: config.node, generation: config.generation };
         Context {
             timers: Timers::default(),
@@ -72,12 +71,12 @@ impl Context {
     }
 
     /// This life of this node.
-    pub(crate) fn me(&self) -> Life {
+    pub(super) fn me(&self) -> Life {
         Life { node: self.config.node, generation: self.config.generation }
     }
 
     /// Sends a frame in the lane of `slot`, if the peer has a link.
-    pub(crate) fn send(&mut self, to: NodeId, slot: u16, frame: Bytes) {
+    pub(super) fn send(&mut self, to: NodeId, slot: u16, frame: Bytes) {
         if self.liveness.is_linked(to) {
             let lane = lane_of(slot);
             self.pace.note(to, lane, frame.len());
@@ -86,19 +85,19 @@ impl Context {
     }
 
     /// Sends a message about the slot's term, if the link leads to exactly that incarnation.
-    pub(crate) fn say(&mut self, number: u16, to: Life, say: Say) {
+    pub(super) fn say(&mut self, number: u16, to: Life, say: Say) {
         if self.liveness.reaches(to) {
             self.say_to(number, to.node, say);
         }
     }
 
     /// Sends a message about the slot's term to any incarnation of a node.
-    pub(crate) fn say_to(&mut self, number: u16, to: NodeId, say: Say) {
+    pub(super) fn say_to(&mut self, number: u16, to: NodeId, say: Say) {
         self.send(to, number, Control::Slot { slot: number, say }.encode());
     }
 
     /// Sends a volatile frame, which a full lane may drop. Without a link it is counted as undeliverable.
-    pub(crate) fn toss(&mut self, to: Option<NodeId>, slot: u16, frame: &Bytes) {
+    pub(super) fn toss(&mut self, to: Option<NodeId>, slot: u16, frame: &Bytes) {
         match to.filter(|to| self.liveness.is_linked(*to)) {
             Some(to) => self.outputs.push_back(Output::Toss { to, lane: lane_of(slot), frame: frame.clone() }),
             None => self.stats.unreached += 1,
@@ -106,7 +105,7 @@ impl Context {
     }
 
     /// Encodes a volatile frame once and sends it to each of `nodes`.
-    pub(crate) fn toss_to(&mut self, nodes: &[NodeId], frame: &Frame) {
+    pub(super) fn toss_to(&mut self, nodes: &[NodeId], frame: &Frame) {
         if nodes.is_empty() {
             return;
         }
@@ -117,7 +116,7 @@ impl Context {
     }
 
     /// Begins a tick if one is due, and returns whether it did. Sends the heartbeats and notices of that tick.
-    pub(crate) fn begin_tick(&mut self, now: Instant) -> bool {
+    pub(super) fn begin_tick(&mut self, now: Instant) -> bool {
         let Some(tick) = self.timers.begin_tick(now) else { return false };
         if tick.is_late {
             self.liveness.reset_timeouts(now);
@@ -134,7 +133,7 @@ impl Context {
     }
 
     /// Sends the notices that are due at this tick.
-    pub(crate) fn send_notices(&mut self) {
+    fn send_notices(&mut self) {
         let (state_due, advanced) = (self.stores.tick(), self.stats.progress.take_unreported());
         let lane_slot = u16::from(self.config.shard);
         for node in self.current_peers() {
@@ -148,14 +147,14 @@ impl Context {
     }
 
     /// Sends the state of the store in the lane of `slot`.
-    pub(crate) fn send_store_state(&mut self, node: NodeId, slot: u16) {
+    pub(super) fn send_store_state(&mut self, node: NodeId, slot: u16) {
         if self.stores.is_attached() {
             self.send(node, slot, Notice::Store { failed: self.stores.has_failed() }.encode());
         }
     }
 
     /// The linked peers that read notices.
-    pub(crate) fn current_peers(&self) -> Vec<NodeId> {
+    pub(super) fn current_peers(&self) -> Vec<NodeId> {
         self.liveness.linked().filter(|node| self.stores.is_current(*node)).collect()
     }
 }

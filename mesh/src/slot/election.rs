@@ -8,16 +8,14 @@ use std::time::{Duration, Instant};
 use super::{
     Ask, Slots,
     cold_start::Opening,
-    context::{Context, lane_of},
+    context::Context,
     log::{Book, Waiter},
     pubsub::{Follower, Leftovers, Slot},
+    read::Early,
 };
-use crate::{
-    NodeId, View,
-    wire::{
-        message::{FLAG_AGAIN, Frame},
-        triple::{Life, Say, Term, TermId},
-    },
+use crate::wire::{
+    message::{FLAG_AGAIN, Frame},
+    triple::{Life, Say, Term, TermId},
 };
 
 mod failover;
@@ -31,180 +29,32 @@ pub(crate) use term_state::{Copy, Durability, Hole, Lead, Role, Seat, Source};
 use terms::Previous;
 pub(crate) use terms::{Terms, Transition};
 
+/// A copy lacks nothing before its end.
+const NOTHING: (Hole, u64) = (Hole::Closed, u64::MAX);
+/// How long a new owner keeps a slot that the ring assigns to another node.
+const STAY: Duration = Duration::from_millis(500);
+
 impl Slots {
-    /// A new view: slots may change hands.
-    pub fn handle_view(&mut self, view: &View, now: Instant, now_ms: u64) {
-        self.cx.timers.set_time(now, now_ms);
-        self.cx.timers.start_ticking(now);
-        self.cx.liveness.note_view(view, now);
-        self.presence.handle_table(&view.table, now);
-        let numbers: Vec<u16> = self.slots.followers().map(|(number, _)| number).collect();
-        for number in numbers {
-            self.reassign(number, now);
-        }
-        self.reassign_presence(now, now_ms);
-    }
-
-    /// The link to this process of `node` is up: everything that waits for it goes out.
-    pub fn handle_link_up(&mut self, node: NodeId, generation: u64, now: Instant, now_ms: u64) {
-        self.cx.liveness.link_up(node, generation, now);
-        self.tell_terms(node);
-        for number in self.slots.books().map(|(number, _)| number).collect::<Vec<_>>() {
-            if let Some(mut owner) = self.owner(number) {
-                owner.go_on_with(node);
-            }
-        }
-        self.cx.pace.forget_overflows(node);
-        self.slots.resubscribe(node, |_| true, &self.terms, now, &mut self.cx);
-        self.presence.handle_link_up(node, now);
-        self.perform_presence(now, now_ms);
-    }
-
-    /// The link to `node` is down: it gets nothing until it asks again, and its streams are broken.
-    pub fn handle_link_down(&mut self, node: NodeId, now: Instant, now_ms: u64) {
-        self.cx.liveness.link_down(node);
-        self.cx.stores.forget_peer(node);
-        self.cold_start.handle_link_down(node);
-        self.cx.pace.forget_overflows(node);
-        self.slots.handle_link_down(node, now, &mut self.cx);
-        self.presence.handle_link_down(node, now);
-        self.perform_presence(now, now_ms);
-    }
-
-    /// A frame for `node` was dropped because this lane to it is full. What it owns of the lane's slots gets our publishes
-    /// again, in order, with the next retry; what it follows of them it is told to ask for anew.
-    pub fn handle_send_failed(&mut self, node: NodeId, lane: u8, now: Instant) {
-        self.slots.handle_overflow(node, lane, now, &mut self.cx);
-        self.terms.replicate_again(node, lane);
-        self.presence.distrust(node, |number| lane_of(number) == lane, now);
-        self.cx.pace.note_overflow(node, lane);
-        self.cx.timers.sweep_soon(now);
-    }
-
-    /// The owner dropped frames for us: say our interest in the rooms of that shard and lane again.
-    pub(crate) fn handle_resync(&mut self, from: NodeId, (shard, of): (u8, u8), lane: u8, now: Instant, now_ms: u64) {
-        let of = u16::from(of.max(1));
-        let meant = |number: u16| number % of == u16::from(shard) && lane_of(number) == lane;
-        self.slots.resubscribe(from, meant, &self.terms, now, &mut self.cx);
-        self.presence.resync(from, meant, now);
-        self.perform_presence(now, now_ms);
-    }
-
-    /// A slot that is led elsewhere: follow who leads it now.
-    pub(crate) fn reassign(&mut self, number: u16, now: Instant) {
-        let owner = self.owner_of(number);
-        let Some(follower) = self.slots.follower_mut(number) else { return };
-        if !follower.set_owner(owner) {
-            return;
-        }
-
-        if let Some(owner) = owner {
-            self.terms.seek(number, owner, &mut self.cx);
-            follower.approach(owner, self.terms.lineage_of(number), now, &mut self.cx);
-        }
-        let readings = self.reads.take_slot(number);
-        let now_ms = self.cx.timers.now_ms();
-        for (room, asker) in readings {
-            self.read_again(&room, asker, now, now_ms);
+    /// Carries out the result of a decision.
+    pub(super) fn apply(&mut self, number: u16, transition: Transition, now: Instant, now_ms: u64) {
+        match transition {
+            Transition::Stay => {}
+            Transition::Enter(term) => self.enter(number, term, now, now_ms),
+            Transition::NewLineage => self.begin_lineage(number, now, now_ms),
+            Transition::Reconfigure => self.change_seats(number, now, now_ms),
+            Transition::ContinueMerge => self.merge(number, now, now_ms),
+            Transition::AbortMerge => self.stop_merging(number, now, now_ms),
         }
     }
 
-    /// The slot is another's now: follow it with the rooms that have members here, and publish to it what was not shown.
-    /// Its seat is one that leads no more. What was held is given back.
-    pub(crate) fn step_down(&mut self, number: u16, lead: Lead, now: Instant, now_ms: u64) -> Option<Book> {
-        let Some(Slot::Owner(mut book)) = self.slots.remove(number) else { return None };
-        let follower = Follower::from_owner(number, &mut book);
-        self.slots.insert(number, Slot::Follower(follower));
-        let here = |waiter: &Waiter| match waiter {
-            Waiter::Here(ask, _) => Some(*ask),
-            Waiter::There { .. } => None,
-        };
-        let unshown = book
-            .tail
-            .iter()
-            .flat_map(|tailed| tailed.waiting.iter().filter_map(here).map(|ask| (unstamped(&tailed.frame), ask)));
-        let Lead { held, early, .. } = lead;
-        let held = held.into_publishes();
-        let again: Vec<(Frame, Ask)> = unshown.chain(held).collect();
-        self.reassign(number, now);
-        self.ask_elsewhere(early, now, now_ms);
-        for (frame, ask) in again {
-            self.publish_frame(frame, ask, false, now, now_ms);
-        }
-        Some(book)
-    }
-
-    /// The slot is ours now, with all that the book holds. Members here get what they did not have yet, or are told. `begins`
-    /// names the lineage that goes on from here, where it is another one.
-    pub(crate) fn take_over(&mut self, number: u16, mut book: Book, begins: Option<TermId>, now: Instant, now_ms: u64) {
-        let follower = match self.slots.remove(number) {
-            Some(Slot::Follower(follower)) => Some(follower),
-            Some(Slot::Owner(_)) | None => None,
-        };
-        let led = follower.as_ref().and_then(Follower::owner).is_some_and(|owner| owner != self.cx.config.node);
-        if led || begins.is_none() {
-            self.presence.take(number, now);
-        }
-        let readings = self.reads.take_slot(number);
-        book.inherit(now);
-        let Leftovers { missed, lost, unanswered, joins } =
-            follower.map(|follower| follower.into_owner(&mut book, begins.is_some())).unwrap_or_default();
-        if let Some(id) = begins {
-            book.restamp(id, now);
-        }
-
-        self.occupancy.compare(number, &book);
-        for (shards, frame) in missed {
-            self.cx.outputs.deliver(shards, &frame);
-        }
-        for room in lost {
-            self.cx.outputs.gap(&book, &room);
-        }
-        self.slots.insert(number, Slot::Owner(book));
-        for (frame, ask) in unanswered.into_publishes() {
-            self.publish_frame(frame, ask, false, now, now_ms);
-        }
-        for (room, join) in joins {
-            self.join(&room, join, now, now_ms);
-        }
-        for (room, asker) in readings {
-            self.read_again(&room, asker, now, now_ms);
-        }
-    }
-
-    /// What another node says about a slot.
-    pub(crate) fn handle_say(&mut self, from: NodeId, number: u16, say: Say, now: Instant, now_ms: u64) {
-        let Some(from) = self.cx.liveness.linked_life(from) else { return };
-        match say {
-            Say::Ask { term, next } => {
-                self.hear(number, from, term, now, now_ms);
-                self.handle_ask(number, from, next, now, now_ms);
-            }
-            Say::Exists(term) => self.hear(number, from, term, now, now_ms),
-            Say::Began { term, from: after, stamped, base } => {
-                self.hear(number, from, term, now, now_ms);
-                if self.terms.get_mut(number).is_some_and(|seat| seat.meet(number, from, &term, &mut self.cx)) {
-                    self.backfill.begin_copy(number, term.id, (after, stamped), base, &mut self.terms, &mut self.cx);
-                    self.terms.end_handover(number, now, &mut self.cx);
-                }
-                self.handle_shown(number, from, term.id, after, now, now_ms);
-            }
-            Say::Ack { term, n, whole } => self.handle_ack(number, from, term, (n, whole), now, now_ms),
-            Say::Shown { term, n } => self.handle_shown(number, from, term, n, now, now_ms),
-            Say::Yield { term } => {
-                let transition = self.terms.handle_yield(number, from, &term, &self.slots, now, &mut self.cx);
-                self.apply(number, transition, now, now_ms);
-            }
-            Say::Welcome { term, known } => {
-                if self.terms.handle_welcome(number, from, (term, known), &mut self.slots, now, &mut self.cx) {
-                    self.merge(number, now, now_ms);
-                }
-            }
-        }
+    /// Acts on a term that a peer reports.
+    pub(super) fn hear(&mut self, number: u16, from: Life, term: Term, now: Instant, now_ms: u64) {
+        let transition = self.terms.hear(number, from, term, &mut self.slots, now, &mut self.cx);
+        self.apply(number, transition, now, now_ms);
     }
 
     /// A member of our term wants the next one: it gets our vote if nobody has it.
-    fn handle_ask(&mut self, number: u16, from: Life, next: Term, now: Instant, now_ms: u64) {
+    pub(super) fn handle_ask(&mut self, number: u16, from: Life, next: Term, now: Instant, now_ms: u64) {
         let me = self.cx.me();
         if self.terms.vote(number, from, &next, &mut self.cx) {
             // The second vote: the term exists.
@@ -218,7 +68,7 @@ impl Slots {
     }
 
     /// Goes over to a term that exists.
-    pub(crate) fn enter(&mut self, number: u16, next: Term, now: Instant, now_ms: u64) {
+    pub(super) fn enter(&mut self, number: u16, next: Term, now: Instant, now_ms: u64) {
         let me = self.cx.me();
         let Previous { role, follows, ended, keeps } = self.terms.leave(number, &next, me);
         let missed = role.is_some() && !follows;
@@ -279,53 +129,8 @@ impl Slots {
         self.terms.note_owner_changed();
     }
 
-    /// The owner begins or goes on in a new term: everybody hears of it, and the replica gets the tail.
-    pub(crate) fn begin(&mut self, number: u16, now_ms: u64) {
-        let Some(mut owner) = self.owner(number) else { return };
-        owner.announce();
-        self.release_tail(number, now_ms);
-        self.terms.note_owner_changed();
-    }
-
-    /// Acts on a term that a peer reports.
-    pub(crate) fn hear(&mut self, number: u16, from: Life, term: Term, now: Instant, now_ms: u64) {
-        let transition = self.terms.hear(number, from, term, &mut self.slots, now, &mut self.cx);
-        self.apply(number, transition, now, now_ms);
-    }
-
-    /// Carries out the result of a decision.
-    pub(crate) fn apply(&mut self, number: u16, transition: Transition, now: Instant, now_ms: u64) {
-        match transition {
-            Transition::Stay => {}
-            Transition::Enter(term) => self.enter(number, term, now, now_ms),
-            Transition::NewLineage => self.begin_lineage(number, now, now_ms),
-            Transition::Reconfigure => self.change_seats(number, now, now_ms),
-            Transition::ContinueMerge => self.merge(number, now, now_ms),
-            Transition::AbortMerge => self.stop_merging(number, now, now_ms),
-        }
-    }
-
-    /// The owner has committed the frames up to `n`.
-    fn handle_shown(&mut self, number: u16, from: Life, id: TermId, n: u64, now: Instant, now_ms: u64) {
-        if let Some(seat) = self.terms.get_mut(number).filter(|seat| seat.trusts(from, id)) {
-            seat.note_shown(number, n, &mut self.backfill, now, now_ms, &mut self.cx);
-        }
-    }
-
-    /// Becomes the owner of an ownerless slot, unless other nodes may still bring better evidence.
-    pub(crate) fn open_ownerless(&mut self, number: u16, now: Instant, now_ms: u64) {
-        match self.cold_start.opening(number, &self.terms, now, now_ms, &self.cx) {
-            Some(Opening::Resume(term, book)) => {
-                self.backfill.cancel_offer(number);
-                self.lead(number, term, *book, None, now, now_ms);
-            }
-            Some(Opening::NewLineage) => self.begin_lineage(number, now, now_ms),
-            None => {}
-        }
-    }
-
     /// Becomes the owner in `term`, with a log that has every committed frame of the lineage.
-    fn lead(
+    pub(super) fn lead(
         &mut self,
         number: u16,
         term: Term,
@@ -341,8 +146,103 @@ impl Slots {
         self.begin(number, now_ms);
     }
 
+    /// The slot is ours now, with all that the book holds. Members here get what they did not have yet, or are told. `begins`
+    /// names the lineage that goes on from here, where it is another one.
+    pub(super) fn take_over(&mut self, number: u16, mut book: Book, begins: Option<TermId>, now: Instant, now_ms: u64) {
+        let follower = match self.slots.remove(number) {
+            Some(Slot::Follower(follower)) => Some(follower),
+            Some(Slot::Owner(_)) | None => None,
+        };
+        let led = follower.as_ref().and_then(Follower::owner).is_some_and(|owner| owner != self.cx.config.node);
+        if led || begins.is_none() {
+            self.presence.take(number, now);
+        }
+        let readings = self.reads.take_slot(number);
+        book.inherit(now);
+        let Leftovers { missed, lost, unanswered, joins } =
+            follower.map(|follower| follower.into_owner(&mut book, begins.is_some())).unwrap_or_default();
+        if let Some(id) = begins {
+            book.restamp(id, now);
+        }
+
+        self.occupancy.compare(number, &book);
+        for (shards, frame) in missed {
+            self.cx.outputs.deliver(shards, &frame);
+        }
+        for room in lost {
+            self.cx.outputs.gap(&book, &room);
+        }
+        self.slots.insert(number, Slot::Owner(book));
+        for (frame, ask) in unanswered.into_publishes() {
+            self.publish_frame(frame, ask, false, now, now_ms);
+        }
+        for (room, join) in joins {
+            self.join(&room, join, now, now_ms);
+        }
+        for (room, asker) in readings {
+            self.read_again(&room, asker, now, now_ms);
+        }
+    }
+
+    /// The owner begins or goes on in a new term: everybody hears of it, and the replica gets the tail.
+    pub(super) fn begin(&mut self, number: u16, now_ms: u64) {
+        let Some(mut owner) = self.owner(number) else { return };
+        owner.announce();
+        self.release_tail(number, now_ms);
+        self.terms.note_owner_changed();
+    }
+
+    /// The slot is another's now: follow it with the rooms that have members here, and publish to it what was not shown.
+    /// Its seat is one that leads no more. What was held is given back.
+    fn step_down(&mut self, number: u16, lead: Lead, now: Instant, now_ms: u64) -> Option<Book> {
+        let Some(Slot::Owner(mut book)) = self.slots.remove(number) else { return None };
+        let follower = Follower::from_owner(number, &mut book);
+        self.slots.insert(number, Slot::Follower(follower));
+        let here = |waiter: &Waiter| match waiter {
+            Waiter::Here(ask, _) => Some(*ask),
+            Waiter::There { .. } => None,
+        };
+        let unshown = book
+            .tail
+            .iter()
+            .flat_map(|tailed| tailed.waiting.iter().filter_map(here).map(|ask| (unstamped(&tailed.frame), ask)));
+        let Lead { held, early, .. } = lead;
+        let held = held.into_publishes();
+        let again: Vec<(Frame, Ask)> = unshown.chain(held).collect();
+        self.reassign(number, now);
+        for request in early {
+            match request {
+                Early::Asked(room, asker) => self.read_again(&room, asker, now, now_ms),
+                Early::Interest(..) | Early::Read(..) => request.refuse(&mut self.cx.outputs),
+            }
+        }
+        for (frame, ask) in again {
+            self.publish_frame(frame, ask, false, now, now_ms);
+        }
+        Some(book)
+    }
+
+    /// A slot that is led elsewhere: follow who leads it now.
+    pub(super) fn reassign(&mut self, number: u16, now: Instant) {
+        let owner = self.owner_of(number);
+        let Some(follower) = self.slots.follower_mut(number) else { return };
+        if !follower.set_owner(owner) {
+            return;
+        }
+
+        if let Some(owner) = owner {
+            self.terms.seek(number, owner, &mut self.cx);
+            follower.approach(owner, self.terms.lineage_of(number), now, &mut self.cx);
+        }
+        let readings = self.reads.take_slot(number);
+        let now_ms = self.cx.timers.now_ms();
+        for (room, asker) in readings {
+            self.read_again(&room, asker, now, now_ms);
+        }
+    }
+
     /// A slot that a client needs and this node does not own: opens it if that is this node's task, else follows its owner.
-    pub(crate) fn open_or_follow(&mut self, number: u16) {
+    pub(super) fn open_or_follow(&mut self, number: u16) {
         let Some(now) = self.cx.timers.now() else { return };
         if self.terms.is_ownerless(number, &self.cx) && self.owner_of(number) == Some(self.cx.config.node) {
             self.open_ownerless(number, now, self.cx.timers.now_ms());
@@ -350,21 +250,20 @@ impl Slots {
         self.reassign(number, now);
     }
 
-    /// A replica has caught up: its slot takes the next step and waiting slots start, without waiting for the next tick.
-    pub(crate) fn continue_moves(&mut self, number: u16, now: Instant, now_ms: u64) {
-        self.moves.finish(number);
-        let mut next = Some(number);
-        while let Some(number) = next.filter(|_| !self.cx.liveness.is_stopping(now)) {
-            let is_free = |seat: &Seat| seat.voted.is_none() && seat.lead().is_some_and(|lead| lead.merge.is_none());
-            if self.terms.get(number).is_some_and(is_free) {
-                self.change_seats(number, now, now_ms);
+    /// Becomes the owner of an ownerless slot, unless other nodes may still bring better evidence.
+    pub(super) fn open_ownerless(&mut self, number: u16, now: Instant, now_ms: u64) {
+        match self.cold_start.opening(number, &self.terms, now, now_ms, &self.cx) {
+            Some(Opening::Resume(term, book)) => {
+                self.backfill.cancel_offer(number);
+                self.lead(number, term, *book, None, now, now_ms);
             }
-            next = self.moves.next_waiting();
+            Some(Opening::NewLineage) => self.begin_lineage(number, now, now_ms),
+            None => {}
         }
     }
 
     /// Requests the wanted replica set; one with another owner only when all frames are committed.
-    pub(crate) fn change_seats(&mut self, number: u16, now: Instant, now_ms: u64) {
+    fn change_seats(&mut self, number: u16, now: Instant, now_ms: u64) {
         let wanted = self.moves.next_replica_set(number, &self.terms, now, &self.cx);
         let hands_over = wanted.is_some_and(|triple| triple.owner != self.cx.me());
         let (Some(book), Some(lead)) = (self.slots.book(number), self.terms.lead_mut(number)) else {
@@ -383,6 +282,19 @@ impl Slots {
             self.publish_held(number, now, now_ms);
         }
     }
+
+    /// A replica has caught up: its slot takes the next step and waiting slots start, without waiting for the next tick.
+    pub(super) fn continue_moves(&mut self, number: u16, now: Instant, now_ms: u64) {
+        self.moves.finish(number);
+        let mut next = Some(number);
+        while let Some(number) = next.filter(|_| !self.cx.liveness.is_stopping(now)) {
+            let is_free = |seat: &Seat| seat.voted.is_none() && seat.lead().is_some_and(|lead| lead.merge.is_none());
+            if self.terms.get(number).is_some_and(is_free) {
+                self.change_seats(number, now, now_ms);
+            }
+            next = self.moves.next_waiting();
+        }
+    }
 }
 
 /// A publish as it was before somebody stamped it.
@@ -390,13 +302,8 @@ fn unstamped(frame: &Frame) -> Frame {
     Frame { lineage: 0, term: 0, n: 0, prev: 0, flags: frame.flags | FLAG_AGAIN, ..frame.clone() }
 }
 
-/// A copy lacks nothing before its end.
-const NOTHING: (Hole, u64) = (Hole::Closed, u64::MAX);
-/// How long a new owner keeps a slot that the ring assigns to another node.
-const STAY: Duration = Duration::from_millis(500);
-
 /// This node went over from a lineage to that term of another.
-pub(crate) fn say_left(number: u16, ended: &Term, next: Term, cx: &mut Context) {
+fn say_left(number: u16, ended: &Term, next: Term, cx: &mut Context) {
     if ended.triple.owner != cx.me() {
         // If it still leads, it has to know that members here were shown what it had, and follow it no more.
         return cx.say(number, ended.triple.owner, Say::Exists(next));

@@ -25,7 +25,7 @@ pub(crate) use merge::Merge;
 
 impl Slots {
     /// Goes on without two votes.
-    pub(crate) fn begin_lineage(&mut self, number: u16, now: Instant, now_ms: u64) {
+    pub(super) fn begin_lineage(&mut self, number: u16, now: Instant, now_ms: u64) {
         self.backfill.cancel_offer(number);
         let saved = self.cold_start.dormant().last_term(number).map(|term| term.id.number);
         let wanted = self.cold_start.seats_for(number, now, &self.cx);
@@ -91,7 +91,7 @@ impl Slots {
     }
 
     /// A part of what the disk has.
-    pub(crate) fn handle_recalled(&mut self, number: u16, scanned: Option<Scanned>, now: Instant, now_ms: u64) {
+    pub(super) fn handle_recalled(&mut self, number: u16, scanned: Option<Scanned>, now: Instant, now_ms: u64) {
         if self.terms.get(number).is_none_or(|seat| seat.lead().is_none()) {
             return;
         }
@@ -129,7 +129,7 @@ impl Slots {
     }
 
     /// Goes on with what is being brought over.
-    pub(crate) fn merge(&mut self, number: u16, now: Instant, now_ms: u64) {
+    pub(super) fn merge(&mut self, number: u16, now: Instant, now_ms: u64) {
         let Some(lead) = self.terms.lead_mut(number) else {
             return self.backfill.continue_merge(number, &mut self.terms, &mut self.cx);
         };
@@ -143,7 +143,7 @@ impl Slots {
         }
     }
 
-    pub(crate) fn stop_merging(&mut self, number: u16, now: Instant, now_ms: u64) {
+    pub(super) fn stop_merging(&mut self, number: u16, now: Instant, now_ms: u64) {
         if let Some(lead) = self.terms.lead_mut(number) {
             lead.merge = None;
         }
@@ -152,7 +152,7 @@ impl Slots {
     }
 
     /// A part of what this node stored of the slot.
-    pub(crate) fn handle_merge_scanned(&mut self, number: u16, scanned: Option<Scanned>, now: Instant, now_ms: u64) {
+    pub(super) fn handle_merge_scanned(&mut self, number: u16, scanned: Option<Scanned>, now: Instant, now_ms: u64) {
         let Some(merge) = self.backfill.merging(number, &mut self.terms) else { return };
         let was_read = scanned.is_some();
         merge.add_page(scanned, self.slots.book(number), now_ms, &self.cx);
@@ -162,7 +162,7 @@ impl Slots {
     }
 
     /// The owner of the continuing lineage has accepted a frame of a merge.
-    pub(crate) fn handle_merged(&mut self, number: u16, from: NodeId, oseq: u64, now: Instant, now_ms: u64) {
+    pub(super) fn handle_merged(&mut self, number: u16, from: NodeId, oseq: u64, now: Instant, now_ms: u64) {
         if self.backfill.merging(number, &mut self.terms).is_some_and(|merge| merge.acknowledge(from, oseq)) {
             self.cx.stats.progress.advance();
             self.merge(number, now, now_ms);

@@ -111,7 +111,7 @@ pub(crate) struct Presence {
 }
 
 impl Presence {
-    pub(crate) fn new(me: NodeId, ghost: Duration) -> Presence {
+    pub(super) fn new(me: NodeId, ghost: Duration) -> Presence {
         Presence {
             me,
             ghost,

@@ -5,10 +5,10 @@ mod occupancy;
 mod open_slots;
 mod publish;
 mod subscriber;
-mod subscription;
 mod unacked;
 mod volatile;
 
+pub(crate) use digest::handle_digest;
 pub use occupancy::News;
 pub(crate) use occupancy::Occupancy;
 pub(crate) use open_slots::{OpenSlots, Slot};
@@ -17,4 +17,4 @@ pub(crate) use publish::count_from;
 pub(crate) use subscriber::Followed;
 pub(crate) use subscriber::{Follower, Leftovers, Stream, Subscribed};
 pub(crate) use unacked::Queue;
-pub(crate) use volatile::say_leases;
+pub(crate) use volatile::{renew_lease, say_leases};

@@ -15,7 +15,6 @@ use super::{
     log::{Book, Range, Reply, RoomFacts, assemble, from_memory},
     presence::Presence,
     pubsub::{OpenSlots, Slot, Stream, Subscribed},
-    replication::serve_page,
 };
 use crate::{
     NodeId,
@@ -40,9 +39,9 @@ impl Slots {
         self.join(room, PendingJoin::new(ask, want, deadline, false), now, now_ms);
     }
 
-    pub(crate) fn join(&mut self, room: &RoomKey, join: PendingJoin, now: Instant, now_ms: u64) {
+    pub(super) fn join(&mut self, room: &RoomKey, join: PendingJoin, now: Instant, now_ms: u64) {
         let number = room.slot();
-        self.slot(number);
+        self.open(number);
         if self.slots.follower_mut(number).is_some_and(|follower| !follower.admit(room, join, now, &mut self.cx)) {
             return;
         }
@@ -56,78 +55,20 @@ impl Slots {
         self.slots.remove_member_shard(room, shard, now, &mut self.cx);
     }
 
-    /// Somebody on `ask.shard` reads `room`. Answered by `Answer::History`.
-    pub fn handle_history(&mut self, room: &RoomKey, want: Want, ask: Ask, now_ms: u64) {
-        let deadline = self.cx.timers.now().map(|now| now + self.cx.config.limits.patience);
-        self.read_page(room, PendingPage { ask, want, deadline }, now_ms);
-    }
-
-    pub(crate) fn read_page(&mut self, room: &RoomKey, page: PendingPage, now_ms: u64) {
-        self.slot(room.slot());
-        if !self.defers(room.slot(), || Early::Asked(room.clone(), Asker::Page(page))) {
-            self.reader().ask_room(room, Asker::Page(page), page.want, now_ms);
-        }
-    }
-
-    /// Another node reads; `request` is the driver's name for it. Answered by `Output::Respond`.
-    pub fn handle_history_request(&mut self, request: u64, body: &[u8]) {
-        let parsed = match Request::decode(body) {
-            Ok(Request::History { room, after, upto, of, count, newest, size, oldest_ms }) => {
-                RoomKey::from_bytes(Bytes::copy_from_slice(room)).map(|room| {
-                    let size = size.min(self.cx.config.limits.kept(&room).size);
-                    let count = count.min(size);
-                    (room, Range { after, upto, of, count, newest, size, oldest_ms })
-                })
-            }
-            Ok(Request::Presence { room }) => return self.handle_presence_request(request, room),
-            Ok(Request::Copy { slot, after }) => {
-                return serve_page(
-                    request,
-                    slot,
-                    after,
-                    &mut self.backfill,
-                    &self.slots,
-                    &mut self.terms,
-                    &mut self.cx,
-                );
-            }
-            Ok(Request::Seats { slot }) => {
-                return self.cx.outputs.respond(request, self.seats(slot).encode());
-            }
-            Ok(Request::Figures | Request::Load | Request::Balance(_) | Request::Sockets { .. }) => None,
-            Ok(Request::Facts { .. }) | Err(_) => None,
-        };
-        let Some((room, range)) = parsed else { return self.cx.outputs.respond(request, Reply::Unavailable.encode()) };
-        if !self.defers(room.slot(), || Early::Read(request, room.clone(), range)) {
-            self.read_for(request, room, range);
-        }
-    }
-
-    /// Reads for another node, as the owner.
-    pub(crate) fn read_for(&mut self, request: u64, room: RoomKey, range: Range) {
-        self.slot(room.slot());
-        let Some(facts) = self.slots.book(room.slot()).map(|book| book.facts(&room)) else {
-            return Asker::Peer(request).refuse(&mut self.cx.outputs);
-        };
-        self.reader().dispatch(Reading::new(room, Asker::Peer(request), range, Some(facts)));
-    }
-
-    /// The owner's answer; `None` = it could not be asked.
-    pub fn handle_fetched(&mut self, read: u64, body: Option<Bytes>, now_ms: u64) {
-        if let Some(now) = self.cx.timers.now()
-            && self.backfill.handle_copied(read, body.as_ref(), now, &mut self.terms, &mut self.cx)
-        {
+    /// A peer has members of `room`: from here on it gets the frames, and is told where it starts.
+    pub(super) fn handle_interest(&mut self, from: NodeId, room: &RoomKey) {
+        let number = room.slot();
+        if self.defers(number, || Early::Interest(from, room.clone())) {
             return;
         }
-        if self.reads.is_running(read) {
-            self.reader().handle_fetched(read, body, now_ms);
-        } else {
-            self.presence.handle_fetched(read, body, &mut self.cx);
+        self.open(number);
+        if !self.slots.subscribe(from, room, &mut self.cx) {
+            self.terms.say_not_owner(from, number, &mut self.cx);
         }
     }
 
     /// The owner has acknowledged a subscription: serves the joins that waited, or fetches what is missing first.
-    pub(crate) fn handle_interest_ack(
+    pub(super) fn handle_interest_ack(
         &mut self,
         from: NodeId,
         room: &RoomKey,
@@ -143,8 +84,35 @@ impl Slots {
         }
     }
 
+    /// Somebody on `ask.shard` reads `room`. Answered by `Answer::History`.
+    pub fn handle_history(&mut self, room: &RoomKey, want: Want, ask: Ask, now_ms: u64) {
+        let deadline = self.cx.timers.now().map(|now| now + self.cx.config.limits.patience);
+        self.read_page(room, PendingPage { ask, want, deadline }, now_ms);
+    }
+
+    fn read_page(&mut self, room: &RoomKey, page: PendingPage, now_ms: u64) {
+        self.open(room.slot());
+        if !self.defers(room.slot(), || Early::Asked(room.clone(), Asker::Page(page))) {
+            self.reader().ask_room(room, Asker::Page(page), page.want, now_ms);
+        }
+    }
+
+    /// Reads for another node, as the owner.
+    pub(super) fn read_for(&mut self, request: u64, room: RoomKey, range: Range) {
+        self.open(room.slot());
+        let Some(facts) = self.slots.book(room.slot()).map(|book| book.facts(&room)) else {
+            return Asker::Peer(request).refuse(&mut self.cx.outputs);
+        };
+        self.reader().dispatch(Reading::new(room, Asker::Peer(request), range, Some(facts)));
+    }
+
+    /// The store's answer; `None` = it could not read.
+    pub fn handle_read(&mut self, read: u64, found: Option<Found>, now_ms: u64) {
+        self.reader().handle_read(read, found, now_ms);
+    }
+
     /// Starts again what was being read when the slot changed hands.
-    pub(crate) fn read_again(&mut self, room: &RoomKey, asker: Asker, now: Instant, now_ms: u64) {
+    pub(super) fn read_again(&mut self, room: &RoomKey, asker: Asker, now: Instant, now_ms: u64) {
         match asker {
             Asker::Join(join) => self.join(room, join, now, now_ms),
             Asker::Page(page) => self.read_page(room, page, now_ms),
@@ -154,19 +122,30 @@ impl Slots {
         }
     }
 
-    fn reader(&mut self) -> Reader<'_> {
+    /// Whether the request has to wait for a new owner to commit the frames that it inherited.
+    pub(super) fn defers(&mut self, number: u16, request: impl FnOnce() -> Early) -> bool {
+        self.owner(number).is_some_and(|mut owner| owner.defer(request))
+    }
+
+    /// Serves the requests that a new owner held back.
+    pub(super) fn answer_early(&mut self, early: Vec<Early>) {
+        let Some(now) = self.cx.timers.now() else { return };
+        for early in early {
+            match early {
+                Early::Interest(node, room) => {
+                    if self.cx.liveness.is_linked(node) {
+                        self.handle_interest(node, &room);
+                    }
+                }
+                Early::Asked(room, asker) => self.read_again(&room, asker, now, self.cx.timers.now_ms()),
+                Early::Read(request, room, range) => self.read_for(request, room, range),
+            }
+        }
+    }
+
+    pub(super) fn reader(&mut self) -> Reader<'_> {
         let Slots { reads, slots, terms, presence, cx, .. } = self;
         Reader { reads, slots, terms, presence, cx }
-    }
-
-    /// The store's answer; `None` = it could not read.
-    pub fn handle_read(&mut self, read: u64, found: Option<Found>, now_ms: u64) {
-        self.reader().handle_read(read, found, now_ms);
-    }
-
-    /// Whether the request has to wait for a new owner to commit the frames that it inherited.
-    pub(crate) fn defers(&mut self, number: u16, request: impl FnOnce() -> Early) -> bool {
-        self.owner(number).is_some_and(|mut owner| owner.defer(request))
     }
 }
 
@@ -176,7 +155,7 @@ fn floor(owner: &Book, room: &RoomKey, size: u32) -> u64 {
 }
 
 /// Carries a read from the choice of its source to its reply. It opens no slot and changes no role.
-struct Reader<'a> {
+pub(super) struct Reader<'a> {
     reads: &'a mut Reads,
     slots: &'a mut OpenSlots,
     terms: &'a Terms,
@@ -186,7 +165,7 @@ struct Reader<'a> {
 
 impl Reader<'_> {
     /// Answers from memory if it has everything, else starts reading.
-    pub(crate) fn ask_room(&mut self, room: &RoomKey, asker: Asker, want: Want, now_ms: u64) {
+    fn ask_room(&mut self, room: &RoomKey, asker: Asker, want: Want, now_ms: u64) {
         let range = want.range(self.cx.config.limits.open_to(want, room), now_ms);
         let mut facts = None;
         let owner_says = matches!(asker, Asker::Page(..)) && self.slots.reachable_owner(room.slot(), self.cx).is_some();
@@ -205,18 +184,18 @@ impl Reader<'_> {
     }
 
     /// Asks the owner for what a stream misses.
-    pub(crate) fn fetch_missing(&mut self, read: u64, room: &RoomKey, range: Range) {
+    fn fetch_missing(&mut self, read: u64, room: &RoomKey, range: Range) {
         self.dispatch_as(read, Reading::new(room.clone(), Asker::Stream, range, None));
     }
 
     /// Starts a read under a new id.
-    pub(crate) fn dispatch(&mut self, reading: Reading) {
+    fn dispatch(&mut self, reading: Reading) {
         let read = self.cx.outputs.next_id();
         self.dispatch_as(read, reading);
     }
 
     /// Asks the store (when the slot is ours) or the owner.
-    pub(crate) fn dispatch_as(&mut self, read: u64, reading: Reading) {
+    fn dispatch_as(&mut self, read: u64, reading: Reading) {
         let room = reading.room.clone();
         let Range { after, upto, of, count, newest, size, oldest_ms } = reading.range;
         let output = match self.slots.get(room.slot()) {
@@ -259,7 +238,7 @@ impl Reader<'_> {
     }
 
     /// The owner's reply.
-    fn handle_fetched(&mut self, read: u64, body: Option<Bytes>, now_ms: u64) {
+    pub(super) fn handle_fetched(&mut self, read: u64, body: Option<Bytes>, now_ms: u64) {
         let Some(reading) = self.reads.finish(read) else { return };
         let Some(Ok(Reply::Found(facts, found))) = body.map(Reply::decode) else { return self.fail(&reading) };
         match reading.asker {
@@ -272,7 +251,7 @@ impl Reader<'_> {
         }
     }
 
-    pub(crate) fn handle_found(&mut self, reading: Reading, facts: RoomFacts, found: Found, now_ms: u64) {
+    fn handle_found(&mut self, reading: Reading, facts: RoomFacts, found: Found, now_ms: u64) {
         match reading.asker {
             Asker::Join(join) => self.handle_join_found(reading, join, facts, found, now_ms),
             Asker::Page(..) => self.finish(&reading.room, reading.asker, facts, found, now_ms),
@@ -283,7 +262,7 @@ impl Reader<'_> {
     }
 
     /// What a join read in a room of such facts, brought up to the present.
-    pub(crate) fn handle_join_found(
+    fn handle_join_found(
         &mut self,
         mut reading: Reading,
         join: PendingJoin,
@@ -317,7 +296,7 @@ impl Reader<'_> {
     }
 
     /// Memory let go what came while we read: read that too.
-    pub(crate) fn read_on(&mut self, mut reading: Reading, facts: RoomFacts) {
+    fn read_on(&mut self, mut reading: Reading, facts: RoomFacts) {
         reading.attempts += 1;
         if reading.attempts > ATTEMPTS_MAX {
             return self.fail(&reading);
@@ -327,7 +306,7 @@ impl Reader<'_> {
         self.dispatch(reading);
     }
 
-    pub(crate) fn finish(&mut self, room: &RoomKey, asker: Asker, facts: RoomFacts, mut found: Found, now_ms: u64) {
+    pub(super) fn finish(&mut self, room: &RoomKey, asker: Asker, facts: RoomFacts, mut found: Found, now_ms: u64) {
         let Some(want) = asker.want() else { return };
         let range = want.range(self.cx.config.limits.open_to(want, room), now_ms);
         found.expire(&range);
@@ -350,7 +329,7 @@ impl Reader<'_> {
     }
 
     /// A reading came to nothing.
-    pub(crate) fn fail(&mut self, reading: &Reading) {
+    pub(super) fn fail(&mut self, reading: &Reading) {
         if matches!(reading.asker, Asker::Stream) {
             return self.fill_again(&reading.room);
         }
@@ -365,7 +344,7 @@ impl Reader<'_> {
 
     /// A question that was to fill a stream came to nothing. A later one may have filled it, or may be about to: then the end of this
     /// one must not stop what goes on.
-    pub(crate) fn fill_again(&mut self, room: &RoomKey) {
+    fn fill_again(&mut self, room: &RoomKey) {
         let waits_for = match self.slots.followed(room).map(|followed| &followed.stream) {
             Some(Stream::Filling { read, .. }) => Some(*read),
             Some(Stream::Asking { .. } | Stream::Following) | None => None,

@@ -2,17 +2,23 @@
 //!
 //! Invariant: every slot that is open or has frames on this node's disk is counted; any other slot has nothing to lose.
 
+use std::time::Duration;
+
 use super::{
-    Slots,
+    News, Slots,
     election::{Role, Seat},
     log::Book,
 };
-use crate::wire::triple::{Life, Triple};
+use crate::wire::{
+    request::{Part, Seats},
+    triple::{Life, Triple},
+};
 
 mod drain;
 mod replica_set;
 
 pub use drain::HandoverWatch;
+use replica_set::sole_term;
 
 /// How many nodes hold every frame before anybody sees it, where the cluster has as many.
 pub const COPIES: u8 = 2;
@@ -114,9 +120,37 @@ impl Slots {
         u32::try_from(self.terms.iter().filter(is_unreplicated).count() + dormant.count()).unwrap_or(u32::MAX)
     }
 
+    /// What this node knows of the seats of a slot, and what it is in them.
+    pub fn seats(&self, number: u16) -> Seats {
+        let led = self.slots.book(number).map(|book| book.term);
+        let Some(seat) = self.terms.get(number) else {
+            // A node that has no others needs no votes.
+            let term = led.map(|id| sole_term(id, self.cx.me()));
+            return Seats { term, part: term.map_or(Part::None, |_| Part::Owner { copied: false }) };
+        };
+        let me = self.cx.me();
+        let part = match &seat.role {
+            Role::Leads(_) => Part::Owner { copied: self.terms.has_two_copies(number, &self.cx) },
+            Role::Copies(copy) => Part::Replica { whole: copy.is_in_sync() },
+            Role::Watches(_) if seat.term.triple.witness == Some(me) => Part::Witness,
+            Role::Watches(_) => Part::None,
+        };
+        Seats { term: Some(seat.term), part }
+    }
+
     /// Namespaces that somebody is in, on any node, and whose slot this node orders; a change shows within sixteen seconds.
     pub fn namespaces(&self) -> usize {
         self.slots.books().map(|(_, book)| book.namespaces).sum()
+    }
+
+    /// Rooms this shard asked other owners for.
+    pub fn followed_rooms(&self) -> usize {
+        self.slots.followers().map(|(_, follower)| follower.rooms().len()).sum()
+    }
+
+    /// Slots that wait for space in a lane.
+    pub fn waiting_for_lanes(&self) -> usize {
+        self.cx.pace.waiting()
     }
 
     /// When the oldest message was published that waits here for its second copy, Unix milliseconds. Costs as much as a
@@ -129,5 +163,26 @@ impl Slots {
             frames.find(|frame| frame.n > acked && !frame.is_again()).map(|frame| frame.time_ms)
         };
         self.slots.books().filter_map(oldest).min()
+    }
+
+    /// Messages of other nodes that were stamped here since the last call; repeats are not counted.
+    pub fn take_released_for_peers(&mut self) -> u64 {
+        std::mem::take(&mut self.cx.stats.released_for_peers)
+    }
+
+    /// Volatile messages that could not be sent to a node since the last call: no link, or nobody leads the slot.
+    pub fn take_unreached(&mut self) -> u64 {
+        std::mem::take(&mut self.cx.stats.unreached)
+    }
+
+    /// How long slots stood still that this node handed over since the last call: from its last frame until it heard the next
+    /// owner as its replica, which shows what it stamps from then on.
+    pub fn take_freezes(&mut self) -> Vec<Duration> {
+        std::mem::take(&mut self.cx.stats.freezes)
+    }
+
+    /// What is new since the last call.
+    pub fn take_news(&mut self) -> Vec<News> {
+        self.occupancy.take_news()
     }
 }

@@ -6,16 +6,12 @@
 use std::time::Instant;
 
 use super::{
-    Scanned, Slots,
-    context::{Due, Scanner, lane_of},
+    Slots,
+    context::lane_of,
     election::{Role, Transition, check_owner, check_replica},
-    pubsub::say_leases,
-    replication::serve_scanned,
+    pubsub::Slot,
 };
-use crate::wire::{
-    message::Control,
-    triple::{Life, Say, TermId},
-};
+use crate::{NodeId, wire::message::Control};
 
 /// In every so many looks it is made sure that presence has the right owners: what is known of nodes may change by itself.
 const PRESENCE_TICKS: u32 = 5;
@@ -43,106 +39,8 @@ impl Slots {
         }
     }
 
-    fn retry(&mut self, number: u16, now: Instant, now_ms: u64) {
-        let lineage = self.terms.lineage_of(number);
-        if let Some(follower) = self.slots.follower_mut(number) {
-            let Some(joins) = follower.retry(lineage, now, &mut self.cx) else { return };
-            for (room, join) in joins {
-                self.join(&room, join, now, now_ms);
-            }
-        }
-        self.cx.timers.remove_retry(number);
-        if let Some(follower) = self.slots.follower_mut(number) {
-            follower.end_retry(now, &mut self.cx);
-        }
-    }
-
-    /// Peers that lost frames are told in the lane that was full, until one telling gets through.
-    fn tell_resync(&mut self) {
-        let (shard, of) = (self.cx.config.shard, self.cx.config.shards);
-        for (node, lane) in self.cx.pace.take_overflows() {
-            self.cx.send(node, u16::from(lane), Control::Resync { shard, of, lane }.encode());
-            self.cx.send_store_state(node, u16::from(lane));
-            // A new term may have been among what was lost, and then it follows somebody who leads no more.
-            self.terms.say_terms(node, |number| lane_of(number) == lane, &mut self.cx);
-            self.cold_start.advertise(node, |number| lane_of(number) == lane, &mut self.cx);
-        }
-    }
-
-    /// The store's reply to `Output::Scan`; `None` = it could not read.
-    pub fn handle_scanned(&mut self, scan: u64, scanned: Option<Scanned>, now: Instant, now_ms: u64) {
-        match self.cx.scans.finish(scan) {
-            Some(Scanner::Peer(request, slot)) => serve_scanned(request, slot, scanned, &mut self.cx),
-            Some(Scanner::Merge(number)) => self.handle_merge_scanned(number, scanned, now, now_ms),
-            Some(Scanner::Recall(number)) => self.handle_recalled(number, scanned, now, now_ms),
-            None => {}
-        }
-    }
-
-    /// Says what a turn has brought: acks to owners, to replicas what was shown, and to lessees who wants their rooms.
-    pub(crate) fn say_due(&mut self) {
-        let (mut acks, shown) = (self.cx.outputs.take_due(Due::Ack), self.cx.outputs.take_due(Due::Commit));
-        if self.cx.stores.has_acks_to_release() {
-            acks.append(&mut self.cx.stores.release_acks());
-        }
-        for number in acks {
-            if let Some(seat) = self.terms.get_mut(number) {
-                seat.send_ack(number, &mut self.cx);
-            }
-        }
-        for number in shown {
-            if let Some(mut owner) = self.owner(number) {
-                owner.send_commit();
-            }
-        }
-        for number in self.cx.outputs.take_due(Due::Leases) {
-            let Some(book) = self.slots.book_mut(number) else { continue };
-            self.occupancy.compare(number, book);
-            say_leases(book, &mut self.cx);
-        }
-    }
-
-    /// The replica holds frames, or the witness knows us.
-    pub(crate) fn handle_ack(
-        &mut self,
-        number: u16,
-        from: Life,
-        id: TermId,
-        (n, whole): (Option<u64>, bool),
-        now: Instant,
-        now_ms: u64,
-    ) {
-        let Some(seat) = self.terms.get_mut(number) else { return };
-        let term = seat.term;
-        if term.id != id {
-            // It missed something.
-            return self.cx.say(number, from, Say::Exists(term));
-        }
-        if let Role::Watches(kept) = &mut seat.role {
-            // Once the new replica has all, nobody needs what we had as the replica before it.
-            let released = whole && term.triple.replica == Some(from);
-            return *kept = kept.take().filter(|_| !released);
-        }
-        let Some(caught_up) = self.owner(number).and_then(|mut owner| owner.record_ack(from, n, whole)) else { return };
-        self.flush(number, now_ms);
-        if caught_up {
-            self.continue_moves(number, now, now_ms);
-        }
-    }
-
-    /// The store's reply to [`Effect::Confirm`].
-    pub fn handle_confirmed(&mut self, slot: u16, id: u64, durable: bool) {
-        self.backfill.handle_confirmed(slot, id, durable, &mut self.terms, &mut self.cx);
-    }
-
-    /// The running store lost an unknown part of its content. Replicas here fetch their slots again, and owners hand theirs
-    /// over to a replica that is in sync.
-    pub fn handle_store_loss(&mut self) {
-        self.backfill.handle_store_loss(&mut self.terms, &mut self.cx);
-    }
-
     /// Looks at all seats.
-    pub(crate) fn tick(&mut self, now: Instant, now_ms: u64) {
+    pub(super) fn tick(&mut self, now: Instant, now_ms: u64) {
         self.cx.timers.set_time(now, now_ms);
         if !self.cx.begin_tick(now) {
             return;
@@ -198,5 +96,58 @@ impl Slots {
             }
         };
         self.apply(number, transition, now, now_ms);
+    }
+
+    /// Advertises the dormant slots, and opens those that are this node's to open.
+    fn tend_dormant(&mut self, now: Instant, now_ms: u64) {
+        let peers = self.cx.current_peers();
+        for number in self.cold_start.begin_tick() {
+            if self.cold_start.tend(number, &peers, &self.terms, &mut self.cx) {
+                self.open_ownerless(number, now, now_ms);
+            }
+        }
+    }
+
+    pub(super) fn retry(&mut self, number: u16, now: Instant, now_ms: u64) {
+        let lineage = self.terms.lineage_of(number);
+        if let Some(follower) = self.slots.follower_mut(number) {
+            let Some(joins) = follower.retry(lineage, now, &mut self.cx) else { return };
+            for (room, join) in joins {
+                self.join(&room, join, now, now_ms);
+            }
+        }
+        self.cx.timers.remove_retry(number);
+        if let Some(follower) = self.slots.follower_mut(number) {
+            follower.end_retry(now, &mut self.cx);
+        }
+    }
+
+    /// Peers that lost frames are told in the lane that was full, until one telling gets through.
+    fn tell_resync(&mut self) {
+        let (shard, of) = (self.cx.config.shard, self.cx.config.shards);
+        for (node, lane) in self.cx.pace.take_overflows() {
+            self.cx.send(node, u16::from(lane), Control::Resync { shard, of, lane }.encode());
+            self.cx.send_store_state(node, u16::from(lane));
+            // A new term may have been among what was lost, and then it follows somebody who leads no more.
+            self.terms.say_terms(node, |number| lane_of(number) == lane, &mut self.cx);
+            self.cold_start.advertise(node, |number| lane_of(number) == lane, &mut self.cx);
+        }
+    }
+
+    /// Ends a turn, after its frames were given to the lanes: `queued` tells the bytes that wait in one, 0 where there is no link.
+    /// Slots that waited for space go on, so there may be outputs afterwards.
+    pub fn look_at_lanes(&mut self, queued: impl Fn(NodeId, u8) -> usize, now: Instant, now_ms: u64) {
+        for (number, served) in self.cx.pace.begin_round(queued, now) {
+            let outputs = self.cx.outputs.len();
+            match self.slots.get_mut(number) {
+                Some(Slot::Owner(_)) => self.flush(number, now_ms),
+                Some(Slot::Follower(follower)) => follower.resume(self.terms.lineage_of(number), now, &mut self.cx),
+                None => {}
+            }
+            if self.cx.outputs.len() == outputs {
+                self.cx.pace.keep_turn(number, served);
+            }
+        }
+        self.cx.pace.end_round(now);
     }
 }

@@ -56,7 +56,7 @@ impl Dormant {
     }
 
     /// Ticks since the slot became dormant.
-    pub(crate) fn age(&self, slot: u16) -> u32 {
+    pub(super) fn age(&self, slot: u16) -> u32 {
         self.0.get(&slot).map_or(0, |entry| entry.age)
     }
 
@@ -72,7 +72,7 @@ impl Dormant {
     }
 
     /// The link to a node is down.
-    pub(crate) fn forget_node(&mut self, node: NodeId) {
+    pub(super) fn forget_node(&mut self, node: NodeId) {
         for entry in self.0.values_mut() {
             entry.holdings.remove(&node);
         }
@@ -88,7 +88,7 @@ impl Dormant {
     }
 
     /// The highest offset on that node's disk; 0 = it advertised none.
-    pub(crate) fn last_on(&self, slot: u16, node: NodeId) -> u64 {
+    pub(super) fn last_on(&self, slot: u16, node: NodeId) -> u64 {
         self.holding(slot, node).map_or(0, |holding| holding.last)
     }
 
@@ -102,7 +102,7 @@ impl Dormant {
         self.proof(slot).map(|proof| proof.node).or_else(best)
     }
 
-    pub(crate) fn proof(&self, slot: u16) -> Option<Proof> {
+    pub(super) fn proof(&self, slot: u16) -> Option<Proof> {
         let proofs = self.holdings(slot).filter_map(|(node, holding)| {
             let own = holding.stopped.filter(|own| own.resumable)?;
             let Triple { owner, replica, .. } = own.term.triple;

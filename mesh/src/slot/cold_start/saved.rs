@@ -43,7 +43,7 @@ pub(crate) struct Saved {
 
 impl Saved {
     /// The state of a node that holds no book of the slot.
-    pub(crate) fn without_book(stopped: Stopped) -> Saved {
+    fn without_book(stopped: Stopped) -> Saved {
         Saved { stopped, book: Bytes::new() }
     }
 
@@ -112,7 +112,7 @@ struct Parts {
 }
 
 /// Reads the saved state of a slot, and checks it against the frames on disk.
-pub(crate) fn decode_saved(number: u16, bytes: &Bytes, cx: &Context) -> Option<Saved> {
+pub(super) fn decode_saved(number: u16, bytes: &Bytes, cx: &Context) -> Option<Saved> {
     let Some(saved) = Saved::decode(bytes) else {
         // A node without a mesh saved this. Version 0.1 also did so in a cluster, where it proves nothing, but wrote no marker.
         let resume =
@@ -138,7 +138,7 @@ pub(crate) fn decode_saved(number: u16, bytes: &Bytes, cx: &Context) -> Option<S
 }
 
 /// The state to save of one slot. `owned` is its log if this node is the owner.
-pub(crate) fn save_seat(seat: &Seat, owned: Option<&Book>, now_ms: u64, me: Life) -> Saved {
+pub(super) fn save_seat(seat: &Seat, owned: Option<&Book>, now_ms: u64, me: Life) -> Saved {
     let stopped = Stopped {
         generation: me.generation,
         term: seat.term,

@@ -9,37 +9,12 @@ use std::{
     time::{Duration, Instant},
 };
 
-use crate::{
-    LANES, MemberState, NodeId, Table, View,
-    slot::Slots,
-    wire::{message::Control, triple::Life},
-};
+use crate::{LANES, MemberState, NodeId, Table, View, wire::triple::Life};
 
 /// Who was heard this lately may get a seat.
 pub(crate) const HEARD: Duration = Duration::from_millis(700);
 /// How long slots that nobody is known to lead wait for nodes that may know better (`semantics.md` 3, cold start).
 const COLD: Duration = Duration::from_secs(5);
-
-impl Slots {
-    /// Call this before [`Slots::handle_timeout`], with the bytes received from each peer so far. A peer's heartbeats may be queued
-    /// behind a large frame, so any bytes from it count as one.
-    pub fn look_at_traffic(&mut self, received: impl Fn(NodeId) -> u64, now: Instant) {
-        self.cx.liveness.note_traffic(received, now);
-    }
-
-    /// A peer that is linked anew hears of all, and when that is all.
-    pub(crate) fn tell_terms(&mut self, node: NodeId) {
-        for lane in 0..LANES {
-            self.cx.send_store_state(node, u16::from(lane));
-        }
-        self.terms.say_terms(node, |_| true, &mut self.cx);
-        self.cold_start.advertise(node, |_| true, &mut self.cx);
-        let (shard, of) = (self.cx.config.shard, self.cx.config.shards);
-        for lane in 0..LANES {
-            self.cx.send(node, u16::from(lane), Control::Told { shard, of, lane }.encode());
-        }
-    }
-}
 
 /// Cluster membership, links and failure detection, as one shard sees them.
 #[derive(Debug)]
@@ -127,7 +102,7 @@ impl Liveness {
     }
 
     /// Restarts every failure timeout. After a pause of this node, the silence of its peers proves nothing.
-    pub(crate) fn reset_timeouts(&mut self, now: Instant) {
+    pub(super) fn reset_timeouts(&mut self, now: Instant) {
         self.heard.values_mut().for_each(|heard| *heard = now);
     }
 
@@ -140,7 +115,7 @@ impl Liveness {
     }
 
     /// Whether everybody that lives has said which slots are led, or had long enough to.
-    pub(crate) fn look_settled(&mut self, now: Instant) {
+    pub(super) fn look_settled(&mut self, now: Instant) {
         let me = self.me.node;
         let since = *self.viewed_at.get_or_insert(now);
         self.young &= now < since + self.startup;

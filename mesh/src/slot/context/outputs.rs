@@ -149,7 +149,7 @@ impl Outputs {
     }
 
     /// Nor does any other.
-    pub(crate) fn tell_gaps(&mut self) {
+    pub(super) fn tell_gaps(&mut self) {
         for (room, (shards, stamp)) in std::mem::take(&mut self.gaps) {
             self.gap_at(&room, shards, stamp);
         }

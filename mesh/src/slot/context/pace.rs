@@ -12,10 +12,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-use crate::{
-    LANE_SOFT_BYTES, LANE_SPARE_BYTES, LANES, NodeId,
-    slot::{Slots, log::Book, pubsub::Slot},
-};
+use crate::{LANE_SOFT_BYTES, LANE_SPARE_BYTES, LANES, NodeId, slot::log::Book};
 
 /// A slot is hot while more than this of it waits.
 const HOT_BYTES: usize = 64 * 1024;
@@ -136,30 +133,6 @@ impl Pace {
     /// Takes the lanes that overflowed since the last call.
     pub(crate) fn take_overflows(&mut self) -> BTreeSet<(NodeId, u8)> {
         std::mem::take(&mut self.resync)
-    }
-}
-
-impl Slots {
-    /// Ends a turn, after its frames were given to the lanes: `queued` tells the bytes that wait in one, 0 where there is no link.
-    /// Slots that waited for space go on, so there may be outputs afterwards.
-    pub fn look_at_lanes(&mut self, queued: impl Fn(NodeId, u8) -> usize, now: Instant, now_ms: u64) {
-        for (number, served) in self.cx.pace.begin_round(queued, now) {
-            let outputs = self.cx.outputs.len();
-            match self.slots.get_mut(number) {
-                Some(Slot::Owner(_)) => self.flush(number, now_ms),
-                Some(Slot::Follower(follower)) => follower.resume(self.terms.lineage_of(number), now, &mut self.cx),
-                None => {}
-            }
-            if self.cx.outputs.len() == outputs {
-                self.cx.pace.keep_turn(number, served);
-            }
-        }
-        self.cx.pace.end_round(now);
-    }
-
-    /// Slots that wait for space in a lane.
-    pub fn waiting_for_lanes(&self) -> usize {
-        self.cx.pace.waiting()
     }
 }
 

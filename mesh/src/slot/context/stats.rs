@@ -39,7 +39,7 @@ impl Progress {
     }
 
     /// Whether this node has advanced since the last call.
-    pub(crate) fn take_unreported(&mut self) -> bool {
+    pub(super) fn take_unreported(&mut self) -> bool {
         std::mem::take(&mut self.unreported)
     }
 }

@@ -145,13 +145,7 @@ pub(crate) fn check_replica(
 
 /// The owner is silent and this copy is not whole: the witness may have what it lacks, if it was the replica before. Says
 /// whether that is still open.
-pub(crate) fn seek_help(
-    number: u16,
-    terms: &mut Terms,
-    backfill: &mut Backfill,
-    now: Instant,
-    cx: &mut Context,
-) -> bool {
+fn seek_help(number: u16, terms: &mut Terms, backfill: &mut Backfill, now: Instant, cx: &mut Context) -> bool {
     let Some(seat) = terms.get(number) else { return false };
     let Role::Copies(copy) = &seat.role else { return false };
     let (Triple { owner, witness, .. }, met, source) = (seat.term.triple, copy.met, copy.source);

@@ -54,7 +54,7 @@ impl Moves {
     }
 
     /// The next waiting slot, if another move may start.
-    pub(crate) fn next_waiting(&mut self) -> Option<u16> {
+    pub(super) fn next_waiting(&mut self) -> Option<u16> {
         if self.running.len() < MOVES_MAX { self.waiting.pop_first() } else { None }
     }
 
@@ -64,7 +64,7 @@ impl Moves {
     }
 
     /// The replica set that the owner of the slot should propose now, if any.
-    pub(crate) fn next_replica_set(
+    pub(super) fn next_replica_set(
         &mut self,
         number: u16,
         terms: &Terms,

@@ -217,12 +217,12 @@ impl Seat {
     }
 
     /// It asked for a term with another owner: it neither stamps nor shows.
-    pub(crate) fn is_handing_over(&self) -> bool {
+    pub(super) fn is_handing_over(&self) -> bool {
         self.lead().is_some() && self.voted.is_some_and(|(next, _)| next.triple.owner != self.term.triple.owner)
     }
 
     /// Since when.
-    pub(crate) fn handed_over_since(&self) -> Option<Instant> {
+    pub(super) fn handed_over_since(&self) -> Option<Instant> {
         self.voted.filter(|_| self.is_handing_over()).map(|(_, since)| since)
     }
 
@@ -252,12 +252,12 @@ impl Seat {
 
 impl Lead {
     /// Whether that node said lately that it is in another lineage.
-    pub(crate) fn is_apart(&self, life: Life, now: Instant) -> bool {
+    pub(super) fn is_apart(&self, life: Life, now: Instant) -> bool {
         self.apart.is_some_and(|(apart, since)| apart == life && since + APART > now)
     }
 
     /// Advances by one tick, and returns whether to send the unacknowledged frames again.
-    pub(crate) fn is_resend_due(&mut self) -> bool {
+    pub(super) fn is_resend_due(&mut self) -> bool {
         let waits = self.sent > self.acked.unwrap_or(0);
         let stands = std::mem::replace(&mut self.looked, self.acked) == self.acked;
         // A replica ignores frames until it has met the owner.

@@ -118,7 +118,7 @@ impl Terms {
         self.seats.insert(number, Seat::new(term, role));
     }
 
-    pub(crate) fn note_owner_changed(&mut self) {
+    pub(super) fn note_owner_changed(&mut self) {
         self.owners_changed = true;
     }
 
@@ -194,7 +194,7 @@ impl Terms {
     /// Somebody is followed whom the term known here does not name: the one it names is gone. What he leads is another lineage
     /// perhaps, and this node has to decide whether it goes over (`hear`) before members here are shown anything of it: he says
     /// his term in answer to this, and that comes before whatever he says of a room.
-    pub(crate) fn seek(&self, number: u16, owner: NodeId, cx: &mut Context) {
+    pub(super) fn seek(&self, number: u16, owner: NodeId, cx: &mut Context) {
         let known = self.term(number);
         if let Some(term) = known.filter(|term| term.triple.owner.node != owner) {
             cx.say_to(number, owner, Say::Exists(term));

@@ -81,7 +81,7 @@ impl Origins {
     }
 
     /// Where a publish is that may have been made before, however long ago.
-    pub(crate) fn stamped(&self, origin: Origin) -> Option<Stamp> {
+    pub(super) fn stamped(&self, origin: Origin) -> Option<Stamp> {
         self.again.stamps.get(&origin).copied().or_else(|| match self.seen(origin, 0) {
             Seen::Answered(Ok(stamp)) => Some(stamp),
             Seen::Answered(Err(_)) | Seen::New | Seen::Early | Seen::Stale => None,

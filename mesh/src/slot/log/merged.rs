@@ -28,7 +28,7 @@ pub(crate) fn brought(frame: &Frame, by: Life, oseq: u64, past: bool) -> Frame {
 }
 
 /// Reads `pack`'s fields.
-pub(crate) fn unpack(frame: &Frame) -> Origin {
+pub(super) fn unpack(frame: &Frame) -> Origin {
     let [.., high, low, shard] = frame.n.to_be_bytes();
     let node = NodeId(u16::from_be_bytes([high, low]));
     Origin { node, generation: frame.lineage, shard, oseq: frame.n >> 24 }

@@ -80,7 +80,7 @@ impl Merge {
     }
 
     /// The term that the frames are sent to.
-    pub(crate) fn target(&self) -> Term {
+    pub(super) fn target(&self) -> Term {
         self.into
     }
 
@@ -125,7 +125,7 @@ impl Merge {
     }
 
     /// Records that `from` has accepted a frame. Returns `false` if that node is not the target.
-    pub(crate) fn acknowledge(&mut self, from: NodeId, oseq: u64) -> bool {
+    pub(super) fn acknowledge(&mut self, from: NodeId, oseq: u64) -> bool {
         let is_target = self.into.triple.owner.node == from;
         if is_target {
             self.sent.remove(&oseq);
@@ -134,7 +134,7 @@ impl Merge {
     }
 
     /// Queues those frames of a stored page that the target lacks. `book` is the slot's log if this node owns it.
-    pub(crate) fn add_page(&mut self, scanned: Option<Scanned>, book: Option<&Book>, now_ms: u64, cx: &Context) {
+    pub(super) fn add_page(&mut self, scanned: Option<Scanned>, book: Option<&Book>, now_ms: u64, cx: &Context) {
         let (me, limits) = (cx.me(), &cx.config.limits);
 
         let (parted, settled, inherited) = match book {

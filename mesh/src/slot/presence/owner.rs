@@ -44,7 +44,7 @@ impl Presence {
     }
 
     /// A node without members of the room is told of no changes any more.
-    pub(super) fn dismiss(&mut self, node: NodeId, room: &RoomKey) {
+    fn dismiss(&mut self, node: NodeId, room: &RoomKey) {
         if let Some(roll) = self.rolls.get_mut(room)
             && roll.ids_of(node).is_empty()
         {
@@ -164,7 +164,7 @@ impl Presence {
     }
 
     /// Sends the list to those who said their members, once the owner knows everybody.
-    pub(super) fn pay(&mut self, room: &RoomKey) {
+    fn pay(&mut self, room: &RoomKey) {
         if self.settle_at.is_some() {
             return;
         }
@@ -181,12 +181,12 @@ impl Presence {
         }
     }
 
-    pub(super) fn refuse_member(&mut self, to: NodeId, room: &RoomKey, id: &ByteString) {
+    fn refuse_member(&mut self, to: NodeId, room: &RoomKey, id: &ByteString) {
         let bytes = Said::Crowded { id: id.as_bytes() }.encode(room);
         self.effects.push_back(Effect::Send { to, room: room.clone(), bytes });
     }
 
-    pub(super) fn is_owner(&self, room: &RoomKey) -> bool {
+    fn is_owner(&self, room: &RoomKey) -> bool {
         self.rolls.get(room).is_some_and(|roll| roll.owner == Some(self.me))
     }
 

@@ -78,7 +78,7 @@ impl Presence {
     }
 
     /// Replies with the local list if this node owns the room or its list is complete, and otherwise requests it from the owner.
-    pub(crate) fn request_roster(&mut self, room: &RoomKey, owner: Option<NodeId>, ask: Ask, cx: &mut Context) {
+    fn request_roster(&mut self, room: &RoomKey, owner: Option<NodeId>, ask: Ask, cx: &mut Context) {
         let roster = self.roster(room);
         let followed = self.rolls.contains_key(room) && !roster.partial;
         let elsewhere = owner.filter(|owner| *owner != cx.config.node);
@@ -152,6 +152,12 @@ impl Slots {
         self.perform_presence(now, now_ms);
     }
 
+    /// Somebody on `ask.shard` asks who is present in `room`. Answered by `Answer::Presence`.
+    pub fn handle_presence(&mut self, room: &RoomKey, ask: Ask) {
+        let owner = self.owner_of(room.slot());
+        self.presence.request_roster(room, owner, ask, &mut self.cx);
+    }
+
     /// Another node asks who is present; `request` is the driver's name for it. Answered by `Output::Respond`.
     pub(crate) fn handle_presence_request(&mut self, request: u64, room: &[u8]) {
         let room = RoomKey::from_bytes(Bytes::copy_from_slice(room));
@@ -179,19 +185,19 @@ impl Slots {
         Ok(())
     }
 
+    /// Which process of `node` the link leads to that is about to come up: call this before `handle_link_up`. Members of an
+    /// earlier one have left.
+    pub fn handle_generation(&mut self, node: NodeId, generation: u64, now: Instant, now_ms: u64) {
+        self.presence.handle_generation(node, generation);
+        self.perform_presence(now, now_ms);
+    }
+
     /// Slots may have changed hands.
     pub(crate) fn reassign_presence(&mut self, now: Instant, now_ms: u64) {
         let alone = self.cx.liveness.linked().next().is_none();
         let slots: BTreeSet<u16> = self.presence.rolls.keys().map(RoomKey::slot).collect();
         let owners: BTreeMap<u16, Option<NodeId>> = slots.into_iter().map(|slot| (slot, self.owner_of(slot))).collect();
         self.presence.handle_owners(|slot| owners.get(&slot).copied().flatten(), alone, now);
-        self.perform_presence(now, now_ms);
-    }
-
-    /// Which process of `node` the link leads to that is about to come up: call this before `handle_link_up`. Members of an
-    /// earlier one have left.
-    pub fn handle_generation(&mut self, node: NodeId, generation: u64, now: Instant, now_ms: u64) {
-        self.presence.handle_generation(node, generation);
         self.perform_presence(now, now_ms);
     }
 
@@ -208,11 +214,5 @@ impl Slots {
                 Effect::Refuse { ask, why } => self.cx.outputs.answer(ask, Answer::Joined(Err(why))),
             }
         }
-    }
-
-    /// Somebody on `ask.shard` asks who is present in `room`. Answered by `Answer::Presence`.
-    pub fn handle_presence(&mut self, room: &RoomKey, ask: Ask) {
-        let owner = self.owner_of(room.slot());
-        self.presence.request_roster(room, owner, ask, &mut self.cx);
     }
 }

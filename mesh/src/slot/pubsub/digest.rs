@@ -29,7 +29,7 @@ fn digest<'a>(rooms: impl Iterator<Item = &'a RoomKey>) -> Digest {
 }
 
 /// Sends the owner a digest of this node's subscriptions in the slot, unless one of them is being renewed.
-pub(crate) fn send_digest(slot: u16, follower: &Follower, cx: &mut Context) {
+pub(super) fn send_digest(slot: u16, follower: &Follower, cx: &mut Context) {
     let asking = follower.rooms().values().any(|room| matches!(room.stream, Stream::Asking { whole: false, .. }));
     if let (Some(owner), false) = (follower.owner(), asking) {
         let (rooms, sum) = digest(follower.rooms().keys());

@@ -9,10 +9,7 @@
 
 use std::collections::{BTreeMap, HashSet};
 
-use crate::{
-    room::RoomKey,
-    slot::{Slots, log::Book},
-};
+use crate::{room::RoomKey, slot::log::Book};
 
 /// A change of a room.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -30,18 +27,6 @@ pub(crate) struct Occupancy {
     enabled: bool,
     occupied: BTreeMap<u16, HashSet<RoomKey>>,
     news: Vec<News>,
-}
-
-impl Slots {
-    /// From now on news are kept for `take_news`.
-    pub fn keep_news(&mut self) {
-        self.occupancy = Occupancy::enabled();
-    }
-
-    /// What is new since the last call.
-    pub fn take_news(&mut self) -> Vec<News> {
-        self.occupancy.take_news()
-    }
 }
 
 impl Occupancy {

@@ -41,11 +41,6 @@ impl OpenSlots {
         self.0.get_mut(&number)
     }
 
-    /// The slot; one that is not open yet opens without a known owner.
-    pub(crate) fn entry(&mut self, number: u16) -> &mut Slot {
-        self.0.entry(number).or_insert_with(|| Slot::Follower(Follower::new(number, None)))
-    }
-
     pub(crate) fn insert(&mut self, number: u16, slot: Slot) {
         self.0.insert(number, slot);
     }

@@ -12,13 +12,13 @@ use crate::{
     slot::{
         Answer, Ask, Publish, Slots, Stamp,
         context::{Context, Due},
-        election::Seat,
+        election::{Role, Seat},
         log::{Book, MERGED, Rules, Verdict, Waiter},
         replication::Owner,
     },
     wire::{
         message::{Control, Frame, Origin, Refusal},
-        triple::{Life, encode_keep, plain},
+        triple::{Life, Say, TermId, encode_keep, plain},
     },
 };
 
@@ -60,8 +60,10 @@ impl Slots {
             time_ms: 0,
         };
         if frame.is_volatile() {
-            self.slot(slot);
-            self.slots.entry(slot).publish_volatile(frame, ask, now, &mut self.cx);
+            self.open(slot);
+            if let Some(open) = self.slots.get_mut(slot) {
+                open.publish_volatile(frame, ask, now, &mut self.cx);
+            }
         } else {
             self.publish_frame(frame, ask, true, now, now_ms);
         }
@@ -72,7 +74,7 @@ impl Slots {
         let number = frame.slot;
 
         let deadline = now + self.cx.config.limits.publish_timeout(frame.payload.len());
-        self.slot(number);
+        self.open(number);
         let seat = self.terms.get_mut(number);
         if let Some(lead) = seat.filter(|seat| seat.is_closed()).and_then(|seat| seat.lead_mut()) {
             if let Err((ask, refusal)) = lead.held.push(frame, ask, deadline) {
@@ -98,7 +100,7 @@ impl Slots {
     pub(crate) fn handle_remote_publish(&mut self, from: NodeId, frame: Frame, now: Instant, now_ms: u64) {
         let (number, origin) = (frame.slot, frame.origin);
 
-        self.slot(number);
+        self.open(number);
         if self.terms.get(number).is_some_and(Seat::is_closed) {
             // It comes again, here or to the next owner.
             return;
@@ -123,6 +125,15 @@ impl Slots {
         if let Some(result) = self.perform(number, verdict, waiter, now_ms) {
             reply(number, waiter, result, &mut self.cx);
         }
+    }
+
+    /// Appends a publish to the log of a slot that this node owns, unless it is a duplicate or has to be refused.
+    pub(crate) fn append(&mut self, frame: Frame, is_new: bool, now: Instant, now_ms: u64) -> Option<Verdict> {
+        let number = frame.slot;
+        let (storage, alone, remember) =
+            (self.terms.storage_of(number, &self.cx), self.terms.is_alone(number), self.terms.contains(number));
+        let rules = Rules { limits: &self.cx.config.limits, storage, alone, remember, now, now_ms };
+        Some(self.slots.book_mut(number)?.publish(frame, is_new, &rules))
     }
 
     /// Performs an owner's verdict; the answer, if somebody is to be answered.
@@ -157,12 +168,31 @@ impl Slots {
         }
     }
 
-    /// Publishes what came while the slot was being handed over and was not.
-    pub(crate) fn publish_held(&mut self, number: u16, now: Instant, now_ms: u64) {
-        let lead = self.terms.get_mut(number).filter(|seat| !seat.is_closed()).and_then(|seat| seat.lead_mut());
-        let held = lead.map(|lead| std::mem::take(&mut lead.held)).unwrap_or_default();
-        for (frame, ask) in held.into_publishes() {
-            self.publish_frame(frame, ask, true, now, now_ms);
+    /// The replica holds frames, or the witness knows us.
+    pub(crate) fn handle_ack(
+        &mut self,
+        number: u16,
+        from: Life,
+        id: TermId,
+        (n, whole): (Option<u64>, bool),
+        now: Instant,
+        now_ms: u64,
+    ) {
+        let Some(seat) = self.terms.get_mut(number) else { return };
+        let term = seat.term;
+        if term.id != id {
+            // It missed something.
+            return self.cx.say(number, from, Say::Exists(term));
+        }
+        if let Role::Watches(kept) = &mut seat.role {
+            // Once the new replica has all, nobody needs what we had as the replica before it.
+            let released = whole && term.triple.replica == Some(from);
+            return *kept = kept.take().filter(|_| !released);
+        }
+        let Some(caught_up) = self.owner(number).and_then(|mut owner| owner.record_ack(from, n, whole)) else { return };
+        self.flush(number, now_ms);
+        if caught_up {
+            self.continue_moves(number, now, now_ms);
         }
     }
 
@@ -174,13 +204,22 @@ impl Slots {
         }
     }
 
-    /// Appends a publish to the log of a slot that this node owns, unless it is a duplicate or has to be refused.
-    fn append(&mut self, frame: Frame, is_new: bool, now: Instant, now_ms: u64) -> Option<Verdict> {
-        let number = frame.slot;
-        let (storage, alone, remember) =
-            (self.terms.storage_of(number, &self.cx), self.terms.is_alone(number), self.terms.contains(number));
-        let rules = Rules { limits: &self.cx.config.limits, storage, alone, remember, now, now_ms };
-        Some(self.slots.book_mut(number)?.publish(frame, is_new, &rules))
+    /// Commits what the replica has acknowledged, then serves the reads that waited for that.
+    pub(crate) fn release_tail(&mut self, number: u16, now_ms: u64) {
+        let Some(mut owner) = self.owner(number) else { return };
+        if owner.commit(now_ms) {
+            let early = owner.take_deferred();
+            self.answer_early(early);
+        }
+    }
+
+    /// Publishes what came while the slot was being handed over and was not.
+    pub(crate) fn publish_held(&mut self, number: u16, now: Instant, now_ms: u64) {
+        let lead = self.terms.get_mut(number).filter(|seat| !seat.is_closed()).and_then(|seat| seat.lead_mut());
+        let held = lead.map(|lead| std::mem::take(&mut lead.held)).unwrap_or_default();
+        for (frame, ask) in held.into_publishes() {
+            self.publish_frame(frame, ask, true, now, now_ms);
+        }
     }
 }
 
@@ -209,7 +248,7 @@ impl Owner<'_> {
     }
 
     /// Records an acknowledgement of the current term. For one with the replica's offset, returns whether the replica has just caught up.
-    pub(crate) fn record_ack(&mut self, from: Life, n: Option<u64>, whole: bool) -> Option<bool> {
+    fn record_ack(&mut self, from: Life, n: Option<u64>, whole: bool) -> Option<bool> {
         let (triple, lacks_quorum) = (self.seat.term.triple, self.seat.lacks_quorum());
         let lead = self.seat.lead_mut()?;
         if triple.witness == Some(from) {
@@ -249,7 +288,7 @@ impl Owner<'_> {
 
 /// Gives a frame that was shown to the store, to the interested nodes and to this node's shards with members. Its `bytes` are
 /// made if somebody needs them.
-pub(crate) fn hand_out(book: &Book, frame: &Arc<Frame>, bytes: impl FnOnce() -> Bytes, cx: &mut Context) {
+fn hand_out(book: &Book, frame: &Arc<Frame>, bytes: impl FnOnce() -> Bytes, cx: &mut Context) {
     let bytes = LazyCell::new(bytes);
 
     let (nodes, shards, delivered) = book

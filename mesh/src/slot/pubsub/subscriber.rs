@@ -60,7 +60,7 @@ impl Follower {
     }
 
     /// Rooms whose interest is to be said again: all that have no answer, or only those without one for long.
-    pub(crate) fn due_to_ask(&self, all: bool, now: Instant) -> Vec<RoomKey> {
+    fn due_to_ask(&self, all: bool, now: Instant) -> Vec<RoomKey> {
         let asking = self.rooms.iter().filter(|(_, room)| match room.stream {
             Stream::Asking { asked_at, .. } => all || is_overdue(asked_at, now),
             Stream::Following | Stream::Filling { .. } => false,
@@ -93,7 +93,7 @@ impl Follower {
         &self.rooms
     }
 
-    pub(crate) fn room_mut(&mut self, room: &RoomKey) -> Option<&mut Followed> {
+    pub(super) fn room_mut(&mut self, room: &RoomKey) -> Option<&mut Followed> {
         self.rooms.get_mut(room)
     }
 
@@ -111,7 +111,7 @@ impl Follower {
     }
 
     /// Queues a publish until the owner replies, and sends it unless it has to wait for older ones or for the lane.
-    pub(crate) fn forward(
+    pub(super) fn forward(
         &mut self,
         frame: Frame,
         ask: Ask,
@@ -210,7 +210,7 @@ impl Follower {
     }
 
     /// Something waits in this slot from now on.
-    pub(crate) fn attend(&mut self, now: Instant, cx: &mut Context) {
+    fn attend(&mut self, now: Instant, cx: &mut Context) {
         self.retry_at.get_or_insert(now + RETRY);
         cx.timers.add_retry(self.slot);
     }

@@ -95,7 +95,7 @@ impl Queue {
     }
 
     /// The newest publish, to be sent at once unless others must be sent before it.
-    pub(crate) fn newest_to_send(&mut self, lineage: u64, now: Instant) -> Option<Bytes> {
+    pub(super) fn newest_to_send(&mut self, lineage: u64, now: Instant) -> Option<Bytes> {
         let before = self.publishes.iter().nth_back(1);
         if before.is_some_and(|before| before.is_due) {
             return None;
@@ -106,7 +106,7 @@ impl Queue {
 
     /// What is to be sent, in order, until `space` bytes are used up: all that is unanswered, or only what was never sent or has been
     /// unanswered for long. And whether more is left.
-    pub(crate) fn due_to_send(
+    pub(super) fn due_to_send(
         &mut self,
         all: bool,
         mut space: usize,
@@ -149,7 +149,7 @@ impl Queue {
 }
 
 /// Whether something that was said then, or never, is to be said again.
-pub(crate) fn is_overdue(said_at: Option<Instant>, now: Instant) -> bool {
+pub(super) fn is_overdue(said_at: Option<Instant>, now: Instant) -> bool {
     said_at.is_none_or(|at| at + PATIENT <= now)
 }
 

@@ -134,7 +134,7 @@ impl Leases {
 
 impl Slot {
     /// Publishes for a socket of this node; the answer says nothing of others.
-    pub(crate) fn publish_volatile(&mut self, frame: Frame, ask: Ask, now: Instant, cx: &mut Context) {
+    pub(super) fn publish_volatile(&mut self, frame: Frame, ask: Ask, now: Instant, cx: &mut Context) {
         let number = frame.slot;
         let shown = Arc::new(Frame { term: NO_TERM, ..frame });
         match self {
@@ -191,7 +191,7 @@ impl Slot {
 }
 
 /// As owner: gives a message to everybody who wants it, but not back to where it came from.
-pub(crate) fn spread(book: &Book, frame: &Arc<Frame>, without: Option<NodeId>, cx: &mut Context) {
+fn spread(book: &Book, frame: &Arc<Frame>, without: Option<NodeId>, cx: &mut Context) {
     let Some(room) = book.rooms.get(&frame.room) else { return };
     let shards = room.shards;
     let nodes: Nodes = room.nodes.iter().copied().filter(|node| Some(*node) != without).collect();
@@ -207,14 +207,14 @@ pub(crate) fn renew_lease(book: Option<&mut Book>, from: NodeId, room: &RoomKey,
 }
 
 /// As owner: tells an origin who wants the room, and that it will hear of changes; `false` if nobody does.
-pub(crate) fn grant(book: &mut Book, to: NodeId, room: &RoomKey, upto: u64, now: Instant, cx: &mut Context) -> bool {
+fn grant(book: &mut Book, to: NodeId, room: &RoomKey, upto: u64, now: Instant, cx: &mut Context) -> bool {
     let Some(wanted) = book.grant_lease(room, to, now + KEEP, cx.config.node) else { return false };
     say_lease(to, room, upto, &wanted, cx);
     true
 }
 
 /// Says who wants a room; nobody = there is no lease.
-pub(crate) fn say_lease(to: NodeId, room: &RoomKey, upto: u64, wanted: &[NodeId], cx: &mut Context) {
+fn say_lease(to: NodeId, room: &RoomKey, upto: u64, wanted: &[NodeId], cx: &mut Context) {
     let others = wanted.iter().filter(|node| **node != to);
     let nodes: Vec<u8> = others.flat_map(|node| node.0.to_be_bytes()).collect();
     let nodes = (!wanted.is_empty()).then_some(nodes.as_slice());

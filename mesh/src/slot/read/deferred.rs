@@ -5,13 +5,11 @@
 //! Invariants: nothing is answered out of a room before all that may have been shown in an earlier term was shown in this
 //! one; what waits is bounded, and is asked anew where the slot changes hands.
 
-use std::time::Instant;
-
 use super::pending::Asker;
 use crate::{
     NodeId,
     room::RoomKey,
-    slot::{Slots, context::Outputs, log::Range, replication::Owner},
+    slot::{context::Outputs, log::Range, replication::Owner},
 };
 
 /// Questions of one slot that may wait.
@@ -28,42 +26,14 @@ pub(crate) enum Early {
     Read(u64, RoomKey, Range),
 }
 
-impl Slots {
-    /// Serves the requests that a new owner held back.
-    pub(crate) fn answer_early(&mut self, early: Vec<Early>) {
-        let Some(now) = self.cx.timers.now() else { return };
-        for early in early {
-            match early {
-                Early::Interest(node, room) => {
-                    if self.cx.liveness.is_linked(node) {
-                        self.handle_interest(node, &room);
-                    }
-                }
-                Early::Asked(room, asker) => self.read_again(&room, asker, now, self.cx.timers.now_ms()),
-                Early::Read(request, room, range) => self.read_for(request, room, range),
-            }
-        }
-    }
-
-    /// The slot is another's: what this node's own clients asked is asked there.
-    pub(crate) fn ask_elsewhere(&mut self, early: Vec<Early>, now: Instant, now_ms: u64) {
-        for early in early {
-            match early {
-                Early::Asked(room, asker) => self.read_again(&room, asker, now, now_ms),
-                Early::Interest(..) | Early::Read(..) => early.refuse(&mut self.cx.outputs),
-            }
-        }
-    }
-}
-
 impl Owner<'_> {
     /// Whether frames that may have been shown by an earlier owner were not shown by this one yet.
-    pub(crate) fn inherits(&self) -> bool {
+    fn inherits(&self) -> bool {
         self.seat.lead().is_some_and(|lead| self.book.shown < lead.base)
     }
 
     /// Holds back a request while inherited frames are uncommitted, and returns whether it did. A full queue refuses the request.
-    pub(crate) fn defer(&mut self, request: impl FnOnce() -> Early) -> bool {
+    pub(super) fn defer(&mut self, request: impl FnOnce() -> Early) -> bool {
         let inherits = self.inherits();
         let Some(lead) = self.seat.lead_mut().filter(|_| inherits) else { return false };
         if lead.early.len() < EARLY_MAX {

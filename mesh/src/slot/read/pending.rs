@@ -135,7 +135,7 @@ impl Reads {
     }
 
     /// Keeps a failed read for the next tick.
-    pub(crate) fn retry_later(&mut self, reading: &Reading) {
+    pub(super) fn retry_later(&mut self, reading: &Reading) {
         self.unheard.push((reading.room.clone(), reading.asker));
     }
 

@@ -141,7 +141,7 @@ impl Backfill {
     }
 
     /// The page that the slot needs next, and the node that has it.
-    pub(crate) fn next_page(&self, number: u16, terms: &Terms, cx: &Context) -> Option<(NodeId, PageRequest)> {
+    fn next_page(&self, number: u16, terms: &Terms, cx: &Context) -> Option<(NodeId, PageRequest)> {
         let seat = terms.get(number)?;
         let Role::Copies(copy) = &seat.role else {
             let hole = self.offers.get(&number)?.hole.clone();
@@ -197,14 +197,7 @@ impl Backfill {
         true
     }
 
-    pub(crate) fn handle_page(
-        &mut self,
-        request: &Running,
-        page: Page,
-        now: Instant,
-        terms: &mut Terms,
-        cx: &mut Context,
-    ) {
+    fn handle_page(&mut self, request: &Running, page: Page, now: Instant, terms: &mut Terms, cx: &mut Context) {
         let (number, since) = (request.slot, backfill_since(request.slot, terms, cx));
         let copy = terms.copy_mut(number);
         // The backfill may have started again meanwhile.
@@ -285,7 +278,7 @@ impl Backfill {
 }
 
 /// Marks a replica's disk as incomplete behind its prefix of the log. This must precede the append of newer frames.
-pub(crate) fn open_hole(number: u16, terms: &Terms, cx: &mut Context) {
+fn open_hole(number: u16, terms: &Terms, cx: &mut Context) {
     if let Some(Seat { term, role: Role::Copies(_), .. }) = terms.get(number) {
         let prefix = cx.disk.prefix(number, term.id.lineage).unwrap_or(0);
         cx.disk.mark(number, term.id.lineage, Some(prefix), &mut cx.outputs);
@@ -293,7 +286,7 @@ pub(crate) fn open_hole(number: u16, terms: &Terms, cx: &mut Context) {
 }
 
 /// The offset after which a replica needs the frames of its source.
-pub(crate) fn backfill_since(number: u16, terms: &Terms, cx: &Context) -> u64 {
+fn backfill_since(number: u16, terms: &Terms, cx: &Context) -> u64 {
     let Some(seat @ Seat { role: Role::Copies(copy), .. }) = terms.get(number) else { return 0 };
     let by_offset = source_of(seat, copy).is_some_and(|source| cx.stores.is_current(source));
     cx.disk.prefix(number, seat.term.id.lineage).filter(|_| by_offset).unwrap_or(0)

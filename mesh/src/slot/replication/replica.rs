@@ -11,7 +11,6 @@ use super::backfill::Backfill;
 use crate::{
     NodeId,
     slot::{
-        Slots,
         context::{Context, Due},
         election::{Role, Seat, Source},
     },
@@ -20,17 +19,6 @@ use crate::{
         triple::{Life, Say, Term, TermId},
     },
 };
-
-impl Slots {
-    /// Commits what the replica has acknowledged, then serves the reads that waited for that.
-    pub(crate) fn release_tail(&mut self, number: u16, now_ms: u64) {
-        let Some(mut owner) = self.owner(number) else { return };
-        if owner.commit(now_ms) {
-            let early = owner.take_deferred();
-            self.answer_early(early);
-        }
-    }
-}
 
 impl Seat {
     /// The owner has announced its term. Schedules the acknowledgement, and returns whether this is a replica's first contact with it.

@@ -4,35 +4,12 @@
 
 use std::cmp::Reverse;
 
-use crate::{
-    slot::{Slots, election::Role},
-    wire::{
-        request::{Part, Seats},
-        triple::{Life, Term, TermId, Triple},
-    },
+use crate::wire::{
+    request::{Part, Seats},
+    triple::{Life, Term, TermId, Triple},
 };
 
-impl Slots {
-    /// What this node knows of the seats of a slot, and what it is in them.
-    pub fn seats(&self, number: u16) -> Seats {
-        let led = self.slots.book(number).map(|book| book.term);
-        let Some(seat) = self.terms.get(number) else {
-            // A node that has no others needs no votes.
-            let term = led.map(|id| alone(id, self.cx.me()));
-            return Seats { term, part: term.map_or(Part::None, |_| Part::Owner { copied: false }) };
-        };
-        let me = self.cx.me();
-        let part = match &seat.role {
-            Role::Leads(_) => Part::Owner { copied: self.terms.has_two_copies(number, &self.cx) },
-            Role::Copies(copy) => Part::Replica { whole: copy.is_in_sync() },
-            Role::Watches(_) if seat.term.triple.witness == Some(me) => Part::Witness,
-            Role::Watches(_) => Part::None,
-        };
-        Seats { term: Some(seat.term), part }
-    }
-}
-
-fn alone(id: TermId, owner: Life) -> Term {
+pub(super) fn sole_term(id: TermId, owner: Life) -> Term {
     Term { id, parent: id, triple: Triple { owner, replica: None, witness: None } }
 }
 

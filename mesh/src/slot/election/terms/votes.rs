@@ -36,7 +36,7 @@ impl Terms {
     }
 
     /// The same, for a term above that number.
-    pub(crate) fn ask_above(
+    pub(super) fn ask_above(
         &mut self,
         number: u16,
         triple: Triple,
@@ -165,7 +165,7 @@ impl Terms {
     }
 
     /// Who keeps what another owner stamps would keep nothing for this one; that owner may not have been reached yet.
-    pub(crate) fn note_apart(&mut self, number: u16, from: Life, theirs: &Term, now: Instant) {
+    fn note_apart(&mut self, number: u16, from: Life, theirs: &Term, now: Instant) {
         let Some(seat) = self.get_mut(number) else { return };
         let is_ours = seat.term.id.lineage == theirs.id.lineage;
         let Some(lead) = seat.lead_mut() else { return };
@@ -230,12 +230,12 @@ impl Terms {
 
     /// This node was in that term, or in a later one of the same lineage, and went over to another: it never goes back, or
     /// it would vote twice.
-    pub(crate) fn has_left(&self, number: u16, id: TermId) -> bool {
+    fn has_left(&self, number: u16, id: TermId) -> bool {
         let left = self.left.get(&number).into_iter().flatten();
         left.into_iter().any(|left| left.lineage == id.lineage && id.number <= left.number)
     }
 
-    pub(crate) fn note_left(&mut self, number: u16, id: TermId) {
+    fn note_left(&mut self, number: u16, id: TermId) {
         let left = self.left.entry(number).or_default();
         left.retain(|other| other.lineage != id.lineage);
         left.push_back(id);

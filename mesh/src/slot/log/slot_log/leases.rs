@@ -22,7 +22,7 @@ pub(crate) struct Granted {
 
 impl Book {
     /// The nodes that want a room, rising; this one, `me`, too.
-    pub(crate) fn wanted_by(&self, room: &RoomKey, me: NodeId) -> Nodes {
+    fn wanted_by(&self, room: &RoomKey, me: NodeId) -> Nodes {
         let Some(room) = self.rooms.get(room) else { return Nodes::new() };
         let here = (!room.shards.is_empty()).then_some(me);
         let mut wanted: Nodes = room.nodes.iter().copied().chain(here).collect();
@@ -47,7 +47,7 @@ impl Book {
     }
 
     /// `node` is told of no change any more.
-    pub(crate) fn end_leases_of(&mut self, node: NodeId) {
+    pub(super) fn end_leases_of(&mut self, node: NodeId) {
         self.leases.retain(|_, granted| {
             granted.lessees.retain(|(lessee, _)| *lessee != node);
             !granted.lessees.is_empty()
@@ -55,7 +55,7 @@ impl Book {
     }
 
     /// Forgets lessees who do not believe in their leases any more.
-    pub(crate) fn expire_leases(&mut self, now: Instant) {
+    pub(super) fn expire_leases(&mut self, now: Instant) {
         self.leases.retain(|_, granted| {
             granted.lessees.retain(|(_, until)| now < *until);
             !granted.lessees.is_empty()

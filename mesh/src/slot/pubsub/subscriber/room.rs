@@ -104,7 +104,7 @@ impl Followed {
     }
 
     /// Whether the owner was asked in this very moment: its answer comes behind all that it had shown by then.
-    pub(crate) fn was_asked_at(&self, now: Instant) -> bool {
+    pub(super) fn was_asked_at(&self, now: Instant) -> bool {
         matches!(self.stream, Stream::Asking { asked_at: Some(at), .. } if at == now)
     }
 
@@ -113,7 +113,7 @@ impl Followed {
     }
 
     /// Takes the next frame of the room, if it follows what is here.
-    pub(crate) fn accept(&mut self, frame: &Arc<Frame>, limits: &Limits) -> Accepted {
+    pub(super) fn accept(&mut self, frame: &Arc<Frame>, limits: &Limits) -> Accepted {
         if self.lineage != Some(frame.lineage) || frame.prev > self.last {
             return Accepted::Gap;
         }
@@ -125,7 +125,7 @@ impl Followed {
     }
 
     /// Goes on behind `n` although not everything up to there is here; `n`, if anything was skipped by that.
-    pub(crate) fn skip_to(&mut self, n: u64) -> Option<u64> {
+    pub(super) fn skip_to(&mut self, n: u64) -> Option<u64> {
         if n <= self.last {
             return None;
         }

@@ -45,7 +45,7 @@ impl Follower {
 
     /// Keeps a join until the owner has said where `room` stands, and asks it, unless it is being asked. Joins that come meanwhile
     /// and mind what is on its way here share the next question.
-    pub(crate) fn wait_for_owner(&mut self, room: &RoomKey, mut join: PendingJoin, now: Instant, cx: &mut Context) {
+    fn wait_for_owner(&mut self, room: &RoomKey, mut join: PendingJoin, now: Instant, cx: &mut Context) {
         let Some(followed) = self.rooms.get_mut(room) else { return };
         let checks = followed.is_following();
         if checks {
@@ -139,7 +139,7 @@ impl Follower {
     }
 
     /// The stream of `room` is broken: ask the owner where it stands.
-    pub(crate) fn ask_again_now(&mut self, room: &RoomKey, now: Instant, cx: &mut Context) {
+    fn ask_again_now(&mut self, room: &RoomKey, now: Instant, cx: &mut Context) {
         self.ask_again(room);
         self.announce(room, now, cx);
         self.attend(now, cx);

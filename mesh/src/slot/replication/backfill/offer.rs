@@ -83,7 +83,7 @@ impl Backfill {
     }
 
     /// The owner's reply to whether its replica is in sync.
-    pub(crate) fn handle_replicated(&mut self, number: u16, body: Option<&Bytes>, terms: &Terms, cx: &mut Context) {
+    pub(super) fn handle_replicated(&mut self, number: u16, body: Option<&Bytes>, terms: &Terms, cx: &mut Context) {
         let term = terms.term(number);
         let replicated = Seats { term, part: Part::Owner { copied: true } };
         // Otherwise the next tick starts a new offer.
@@ -96,7 +96,7 @@ impl Backfill {
     }
 
     /// The owner's answer.
-    pub(crate) fn handle_offered(
+    pub(super) fn handle_offered(
         &mut self,
         number: u16,
         asked: &Hole,
@@ -140,7 +140,7 @@ impl Backfill {
 }
 
 /// Whether the ring assigns this node a copy of the slot, or will again after its restart.
-pub(crate) fn may_need(number: u16, cx: &Context) -> bool {
+fn may_need(number: u16, cx: &Context) -> bool {
     let me = cx.config.node;
     cx.liveness.is_draining() || cx.liveness.table().is_some_and(|table| table.triple(number)[..2].contains(&Some(me)))
 }

@@ -39,7 +39,7 @@ impl Hole {
 
 impl Backfill {
     /// The copy has all rooms, and the owner's disk comes next: first it is seen to what this node's has.
-    pub(crate) fn look_at_past(&mut self, number: u16, terms: &mut Terms, cx: &mut Context) {
+    pub(super) fn look_at_past(&mut self, number: u16, terms: &mut Terms, cx: &mut Context) {
         let is_due =
             |copy: &&mut Copy| copy.met && copy.brings.is_none() && matches!(copy.hole, Hole::Disk(0) | Hole::Brought);
         let copy = terms.copy_mut(number).filter(is_due);
@@ -104,14 +104,14 @@ impl Backfill {
     }
 
     /// Nothing that the owner lacks is on this disk: it gets what the owner's has, and what was shown since.
-    pub(crate) fn write_anew(&mut self, number: u16, terms: &mut Terms, cx: &mut Context) {
+    fn write_anew(&mut self, number: u16, terms: &mut Terms, cx: &mut Context) {
         cx.disk.forget(number, &mut cx.outputs);
         self.offers.remove(&number);
         self.end_past(number, terms, cx);
     }
 
     /// The disk has only frames of the owner's log now: a replica writes what it held back and fetches the rest.
-    pub(crate) fn end_past(&mut self, number: u16, terms: &mut Terms, cx: &mut Context) {
+    fn end_past(&mut self, number: u16, terms: &mut Terms, cx: &mut Context) {
         let held = self.pasts.remove(&number).unwrap_or_default();
         open_hole(number, terms, cx);
         for frame in held {

@@ -47,7 +47,7 @@ impl Requests {
     }
 
     /// Ignores the reply to the slot's request.
-    pub(crate) fn cancel(&mut self, slot: u16) {
+    pub(super) fn cancel(&mut self, slot: u16) {
         self.running.retain(|_, running| running.slot != slot);
     }
 }

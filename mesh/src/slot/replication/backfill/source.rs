@@ -74,7 +74,7 @@ pub(crate) fn accept_store_loss(slot: u16, slots: &OpenSlots, cx: &mut Context) 
 
 /// This node's book of a slot, if it has everything up to the fence: as the owner, or as the previous replica. The requester
 /// knows that frames up to the fence are committed, so a previous replica commits them here first.
-pub(crate) fn source_book<'a>(
+fn source_book<'a>(
     slot: u16,
     (fence, stamped): (u64, TermId),
     backfill: &mut Backfill,
@@ -91,6 +91,6 @@ pub(crate) fn source_book<'a>(
     })
 }
 
-pub(crate) fn refuse(request: u64, cx: &mut Context) {
+fn refuse(request: u64, cx: &mut Context) {
     cx.outputs.respond(request, Bytes::from_static(&REFUSED));
 }

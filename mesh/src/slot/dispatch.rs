@@ -1,0 +1,314 @@
+//! Routes what the driver reports to the component that handles it: views, links, messages from peers, and replies of the store.
+//!
+//! Invariants: a message that cannot be decoded changes nothing; a peer's subscriptions last as long as its link.
+
+use std::{sync::Arc, time::Instant};
+
+use bytes::Bytes;
+
+use super::{
+    Scanned, Slots, Stamp,
+    context::{Scanner, lane_of},
+    log::{MERGED, Range, Reply, RoomFacts},
+    pubsub::{handle_digest, renew_lease},
+    read::Early,
+    replication::{serve_page, serve_scanned},
+};
+use crate::{
+    LANES, NodeId, View,
+    room::RoomKey,
+    wire::{
+        message::{Control, DecodeError, LaneMessage},
+        notice::Notice,
+        request::Request,
+        triple::{Life, Say, TermId},
+    },
+};
+
+impl Slots {
+    /// A new view: slots may change hands.
+    pub fn handle_view(&mut self, view: &View, now: Instant, now_ms: u64) {
+        self.cx.timers.set_time(now, now_ms);
+        self.cx.timers.start_ticking(now);
+        self.cx.liveness.note_view(view, now);
+        self.presence.handle_table(&view.table, now);
+        let numbers: Vec<u16> = self.slots.followers().map(|(number, _)| number).collect();
+        for number in numbers {
+            self.reassign(number, now);
+        }
+        self.reassign_presence(now, now_ms);
+    }
+
+    /// The link to this process of `node` is up: everything that waits for it goes out.
+    pub fn handle_link_up(&mut self, node: NodeId, generation: u64, now: Instant, now_ms: u64) {
+        self.cx.liveness.link_up(node, generation, now);
+        self.tell_terms(node);
+        for number in self.slots.books().map(|(number, _)| number).collect::<Vec<_>>() {
+            if let Some(mut owner) = self.owner(number) {
+                owner.go_on_with(node);
+            }
+        }
+        self.cx.pace.forget_overflows(node);
+        self.slots.resubscribe(node, |_| true, &self.terms, now, &mut self.cx);
+        self.presence.handle_link_up(node, now);
+        self.perform_presence(now, now_ms);
+    }
+
+    /// A peer that is linked anew hears of all, and when that is all.
+    fn tell_terms(&mut self, node: NodeId) {
+        for lane in 0..LANES {
+            self.cx.send_store_state(node, u16::from(lane));
+        }
+        self.terms.say_terms(node, |_| true, &mut self.cx);
+        self.cold_start.advertise(node, |_| true, &mut self.cx);
+        let (shard, of) = (self.cx.config.shard, self.cx.config.shards);
+        for lane in 0..LANES {
+            self.cx.send(node, u16::from(lane), Control::Told { shard, of, lane }.encode());
+        }
+    }
+
+    /// The link to `node` is down: it gets nothing until it asks again, and its streams are broken.
+    pub fn handle_link_down(&mut self, node: NodeId, now: Instant, now_ms: u64) {
+        self.cx.liveness.link_down(node);
+        self.cx.stores.forget_peer(node);
+        self.cold_start.handle_link_down(node);
+        self.cx.pace.forget_overflows(node);
+        self.slots.handle_link_down(node, now, &mut self.cx);
+        self.presence.handle_link_down(node, now);
+        self.perform_presence(now, now_ms);
+    }
+
+    /// A frame for `node` was dropped because this lane to it is full. What it owns of the lane's slots gets our publishes
+    /// again, in order, with the next retry; what it follows of them it is told to ask for anew.
+    pub fn handle_send_failed(&mut self, node: NodeId, lane: u8, now: Instant) {
+        self.slots.handle_overflow(node, lane, now, &mut self.cx);
+        self.terms.replicate_again(node, lane);
+        self.presence.distrust(node, |number| lane_of(number) == lane, now);
+        self.cx.pace.note_overflow(node, lane);
+        self.cx.timers.sweep_soon(now);
+    }
+
+    /// Call this before [`Slots::handle_timeout`], with the bytes received from each peer so far. A peer's heartbeats may be queued
+    /// behind a large frame, so any bytes from it count as one.
+    pub fn look_at_traffic(&mut self, received: impl Fn(NodeId) -> u64, now: Instant) {
+        self.cx.liveness.note_traffic(received, now);
+    }
+
+    /// One application frame from a peer's lane. An error means the bytes were dropped and nothing changed.
+    pub fn handle_frame(&mut self, from: NodeId, bytes: &Bytes, now: Instant, now_ms: u64) -> Result<(), DecodeError> {
+        // The lane's buffer holds many frames; a copy keeps one quiet room from pinning all of it.
+        let bytes = Bytes::copy_from_slice(bytes);
+        self.cx.liveness.note_heard(from, now);
+        if Notice::is(&bytes) {
+            return Notice::decode(&bytes).map(|notice| self.handle_notice(from, notice));
+        }
+        match LaneMessage::decode(&bytes)? {
+            LaneMessage::Frame(frame) if frame.slot != frame.room.slot() => Err(DecodeError::MalformedName),
+            LaneMessage::Frame(frame) if frame.term == 0 => {
+                if frame.origin.node == from && frame.is_volatile() {
+                    self.open(frame.slot);
+                    if let Some(open) = self.slots.get_mut(frame.slot) {
+                        open.relay_volatile(from, frame, &self.terms, now, &mut self.cx);
+                    }
+                } else if frame.origin.node == from {
+                    self.handle_remote_publish(from, frame, now, now_ms);
+                }
+                Ok(())
+            }
+            LaneMessage::Frame(frame) if frame.is_volatile() => {
+                if let Some(slot) = self.slots.get(frame.slot) {
+                    slot.deliver_volatile(from, &Arc::new(frame), &mut self.cx);
+                }
+                Ok(())
+            }
+            LaneMessage::Frame(frame) => {
+                if let Some(follower) = self.slots.follower_mut(frame.slot) {
+                    follower.handle_stamped(from, &Arc::new(frame), now, &mut self.cx);
+                }
+                Ok(())
+            }
+            LaneMessage::Keep(term, frame) => {
+                if let Some(seat) = self.terms.get_mut(frame.slot) {
+                    seat.handle_keep(from, term, frame, bytes.clone(), &mut self.cx);
+                }
+                Ok(())
+            }
+            LaneMessage::Control(control) => self.handle_control(from, control, now, now_ms),
+        }
+    }
+
+    fn handle_control(
+        &mut self,
+        from: NodeId,
+        control: Control<'_>,
+        now: Instant,
+        now_ms: u64,
+    ) -> Result<(), DecodeError> {
+        let key = |room: &[u8]| RoomKey::from_bytes(Bytes::copy_from_slice(room)).ok_or(DecodeError::MalformedName);
+        match control {
+            Control::InterestAdd { room } => self.handle_interest(from, &key(room)?),
+            Control::InterestDrop { room } => self.slots.unsubscribe(from, &key(room)?, &mut self.cx),
+            Control::InterestAck { room, lineage, head, last } => {
+                let facts = RoomFacts { lineage, head, last };
+                self.handle_interest_ack(from, &key(room)?, facts, now, now_ms);
+            }
+            Control::Published { slot, shard: MERGED, oseq, .. } => {
+                self.handle_merged(slot, from, oseq, now, now_ms);
+            }
+            // The merge sends the frame again.
+            Control::Refused { shard: MERGED, .. } => {}
+            Control::Published { slot, oseq, lineage, n, shard: _ } => {
+                self.slots.handle_published(from, slot, oseq, Ok(Stamp { lineage, n }), &mut self.cx);
+            }
+            Control::Refused { slot, oseq, why, shard: _ } => {
+                self.slots.handle_published(from, slot, oseq, Err(why), &mut self.cx);
+            }
+            Control::NotOwner { slot } => {
+                self.slots.say_again(from, slot, now, &mut self.cx);
+                self.presence.distrust(from, |number| number == slot, now);
+            }
+            Control::Resend { slot } => self.slots.say_again(from, slot, now, &mut self.cx),
+            Control::Resync { shard, of, lane } => self.handle_resync(from, (shard, of), lane, now, now_ms),
+            Control::InterestDigest(slot, rooms, sum) => {
+                handle_digest(from, slot, (rooms, sum), &mut self.slots, &self.terms, &mut self.cx);
+            }
+            Control::InterestLost(slot) => {
+                self.slots.resubscribe(from, |number| number == slot, &self.terms, now, &mut self.cx);
+            }
+            Control::Presence { room, said } => self.handle_said(from, &key(room)?, said, now, now_ms)?,
+            Control::Slot { slot, say } => self.handle_say(from, slot, say, now, now_ms),
+            Control::Told { shard, of, lane } => self.cx.liveness.handle_told(from, (shard, of), lane, now),
+            Control::LeaseAsk { room } => {
+                let room = key(room)?;
+                renew_lease(self.slots.book_mut(room.slot()), from, &room, now, &mut self.cx);
+            }
+            Control::Lease { room, upto, nodes } => {
+                let room = key(room)?;
+                if let Some(follower) = self.slots.follower_mut(room.slot()).filter(|slot| slot.owner() == Some(from)) {
+                    follower.leases_mut().update(&room, upto, nodes, now);
+                }
+            }
+            Control::Beat => {}
+        }
+        Ok(())
+    }
+
+    /// What another node says about a slot.
+    pub(super) fn handle_say(&mut self, from: NodeId, number: u16, say: Say, now: Instant, now_ms: u64) {
+        let Some(from) = self.cx.liveness.linked_life(from) else { return };
+        match say {
+            Say::Ask { term, next } => {
+                self.hear(number, from, term, now, now_ms);
+                self.handle_ask(number, from, next, now, now_ms);
+            }
+            Say::Exists(term) => self.hear(number, from, term, now, now_ms),
+            Say::Began { term, from: after, stamped, base } => {
+                self.hear(number, from, term, now, now_ms);
+                if self.terms.get_mut(number).is_some_and(|seat| seat.meet(number, from, &term, &mut self.cx)) {
+                    self.backfill.begin_copy(number, term.id, (after, stamped), base, &mut self.terms, &mut self.cx);
+                    self.terms.end_handover(number, now, &mut self.cx);
+                }
+                self.handle_shown(number, from, term.id, after, now, now_ms);
+            }
+            Say::Ack { term, n, whole } => self.handle_ack(number, from, term, (n, whole), now, now_ms),
+            Say::Shown { term, n } => self.handle_shown(number, from, term, n, now, now_ms),
+            Say::Yield { term } => {
+                let transition = self.terms.handle_yield(number, from, &term, &self.slots, now, &mut self.cx);
+                self.apply(number, transition, now, now_ms);
+            }
+            Say::Welcome { term, known } => {
+                if self.terms.handle_welcome(number, from, (term, known), &mut self.slots, now, &mut self.cx) {
+                    self.merge(number, now, now_ms);
+                }
+            }
+        }
+    }
+
+    /// The owner has committed the frames up to `n`.
+    fn handle_shown(&mut self, number: u16, from: Life, id: TermId, n: u64, now: Instant, now_ms: u64) {
+        if let Some(seat) = self.terms.get_mut(number).filter(|seat| seat.trusts(from, id)) {
+            seat.note_shown(number, n, &mut self.backfill, now, now_ms, &mut self.cx);
+        }
+    }
+
+    fn handle_notice(&mut self, from: NodeId, notice: Notice) {
+        match notice {
+            Notice::Store { failed } => self.cx.stores.note_peer(from, failed),
+            Notice::Progress => self.cx.stats.progress.note_peer(),
+            Notice::Holding { slot, holding } => {
+                self.cold_start.handle_holding(from, slot, holding, &self.terms, &self.cx);
+            }
+        }
+    }
+
+    /// The owner dropped frames for us: say our interest in the rooms of that shard and lane again.
+    fn handle_resync(&mut self, from: NodeId, (shard, of): (u8, u8), lane: u8, now: Instant, now_ms: u64) {
+        let of = u16::from(of.max(1));
+        let meant = |number: u16| number % of == u16::from(shard) && lane_of(number) == lane;
+        self.slots.resubscribe(from, meant, &self.terms, now, &mut self.cx);
+        self.presence.resync(from, meant, now);
+        self.perform_presence(now, now_ms);
+    }
+
+    /// Another node reads; `request` is the driver's name for it. Answered by `Output::Respond`.
+    pub fn handle_history_request(&mut self, request: u64, body: &[u8]) {
+        let parsed = match Request::decode(body) {
+            Ok(Request::History { room, after, upto, of, count, newest, size, oldest_ms }) => {
+                RoomKey::from_bytes(Bytes::copy_from_slice(room)).map(|room| {
+                    let size = size.min(self.cx.config.limits.kept(&room).size);
+                    let count = count.min(size);
+                    (room, Range { after, upto, of, count, newest, size, oldest_ms })
+                })
+            }
+            Ok(Request::Presence { room }) => return self.handle_presence_request(request, room),
+            Ok(Request::Copy { slot, after }) => {
+                let Slots { backfill, slots, terms, cx, .. } = self;
+                return serve_page(request, slot, after, backfill, slots, terms, cx);
+            }
+            Ok(Request::Seats { slot }) => {
+                return self.cx.outputs.respond(request, self.seats(slot).encode());
+            }
+            Ok(Request::Figures | Request::Load | Request::Balance(_) | Request::Sockets { .. }) => None,
+            Ok(Request::Facts { .. }) | Err(_) => None,
+        };
+        let Some((room, range)) = parsed else { return self.cx.outputs.respond(request, Reply::Unavailable.encode()) };
+        if !self.defers(room.slot(), || Early::Read(request, room.clone(), range)) {
+            self.read_for(request, room, range);
+        }
+    }
+
+    /// The owner's answer; `None` = it could not be asked.
+    pub fn handle_fetched(&mut self, read: u64, body: Option<Bytes>, now_ms: u64) {
+        if let Some(now) = self.cx.timers.now()
+            && self.backfill.handle_copied(read, body.as_ref(), now, &mut self.terms, &mut self.cx)
+        {
+            return;
+        }
+        if self.reads.is_running(read) {
+            self.reader().handle_fetched(read, body, now_ms);
+        } else {
+            self.presence.handle_fetched(read, body, &mut self.cx);
+        }
+    }
+
+    /// The store's reply to `Output::Scan`; `None` = it could not read.
+    pub fn handle_scanned(&mut self, scan: u64, scanned: Option<Scanned>, now: Instant, now_ms: u64) {
+        match self.cx.scans.finish(scan) {
+            Some(Scanner::Peer(request, slot)) => serve_scanned(request, slot, scanned, &mut self.cx),
+            Some(Scanner::Merge(number)) => self.handle_merge_scanned(number, scanned, now, now_ms),
+            Some(Scanner::Recall(number)) => self.handle_recalled(number, scanned, now, now_ms),
+            None => {}
+        }
+    }
+
+    /// The store's reply to [`Effect::Confirm`].
+    pub fn handle_confirmed(&mut self, slot: u16, id: u64, durable: bool) {
+        self.backfill.handle_confirmed(slot, id, durable, &mut self.terms, &mut self.cx);
+    }
+
+    /// The running store lost an unknown part of its content. Replicas here fetch their slots again, and owners hand theirs
+    /// over to a replica that is in sync.
+    pub fn handle_store_loss(&mut self) {
+        self.backfill.handle_store_loss(&mut self.terms, &mut self.cx);
+    }
+}
