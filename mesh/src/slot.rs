@@ -1,15 +1,20 @@
-//! The slots one shard of one node takes part in: order, interest, late joins and their history, as a value.
+//! The replication protocol of one shard, as a state machine without I/O: message order, subscriptions, joins and
+//! history.
 //!
-//! A slot is owned by one node; there it gets its order (`owner`). Every other node that has members in one of its rooms
-//! follows it (`follower`). This value is both, for all slots with `slot % shards == shard`; the shard's driver feeds it
-//! and performs its outputs in order.
+//! A slot is a hash bucket of rooms with one log, like a Kafka partition. Its owner (the leader, in Raft's terms)
+//! assigns each frame an offset, replicates the frame to the slot's replica, and commits it when the replica acks. A
+//! third node, the witness, only votes. Every other node with members in one of the slot's rooms subscribes to that
+//! room at the owner. [`Slots`] plays all these roles for the slots with `slot % shards == shard`. The shard's driver
+//! feeds it inputs and performs its outputs in order.
+//!
+//! An epoch (`lineage` in the code) is an unbroken chain of terms. Offsets are comparable only within one epoch.
 //!
 //! Invariants:
-//! - outputs are performed in the order they are polled: a local shard that gets `Answer::Joined` before a `Deliver` is a
-//!   member from exactly that point, so history and live frames meet without a gap and without a repeat;
-//! - a frame is appended before it is read back, and released only by the slot's owner, when its replica holds it
-//!   (`keeping`); who is owner and who replica is decided by votes (`terms`);
-//! - where continuity cannot be proved a slot starts a new lineage, which every live member is told (`Output::Gap`).
+//! - Outputs are performed in the order in which they are polled. A shard that receives `Answer::Joined` is a member
+//!   from exactly that point, so history and live frames meet without a gap or a duplicate.
+//! - A frame is appended to the store before it is read back. Only the slot's owner commits a frame, and only once its
+//!   replica holds it. Votes decide which nodes are owner and replica.
+//! - A slot that cannot prove continuity starts a new epoch, and every connected member is notified (`Output::Gap`).
 
 use std::collections::BTreeMap;
 
@@ -51,7 +56,7 @@ pub(crate) use replication::assert_one_page;
 use replication::{Backfill, Owner};
 pub use status::{COPIES, Census, Handover, HandoverWatch};
 
-/// All slots of one shard of one node. See the module.
+/// The state of all slots on one shard of one node, in every role: owner, replica, witness and subscriber.
 #[derive(Debug)]
 pub struct Slots {
     /// Configuration, time, failure detection, output and the store.
@@ -77,7 +82,7 @@ pub struct Slots {
 }
 
 impl Slots {
-    /// No slot is open yet; each opens when it is first used.
+    /// Creates the state with no slot open. Each slot opens when it is first used.
     pub fn new(mut config: Config) -> Slots {
         Slots {
             slots: OpenSlots::default(),
@@ -102,20 +107,20 @@ impl Slots {
         self.cold_start.restore(stored, &mut self.cx);
     }
 
-    /// Sets the number of other nodes that this one was configured to find. While some are missing and no slot has an owner, a node
-    /// that has just started waits for them before it starts a lineage.
+    /// Sets the number of other nodes that this one was configured to find. While some are missing and no slot has an
+    /// owner, a node that has just started waits for them before it starts an epoch.
     pub fn set_expected_peers(&mut self, peers: usize) {
         self.cold_start.set_expected_peers(peers);
     }
 
-    /// From now on news are kept for `take_news`.
+    /// Starts tracking room occupancy for `take_news`.
     pub fn keep_news(&mut self) {
         self.occupancy = Occupancy::enabled();
     }
 
-    /// Whether the store takes frames. While it does not, slots owned here refuse what would have to be kept, whoever
-    /// publishes it, in these words; repeats still get their first answer and volatile messages pass. A disk that is full
-    /// (`Refusal::StorageFull`) stops only slots of which no other node holds everything.
+    /// Sets whether the store accepts frames. While it does not, slots owned here refuse every new publish with the
+    /// given refusal. Duplicates still get their original reply, and volatile messages pass. A full disk
+    /// (`Refusal::StorageFull`) stops only the slots that have no in-sync replica.
     pub fn set_storage(&mut self, takes: Result<(), Refusal>) {
         self.cx.stores.set_admission(takes);
     }
@@ -126,12 +131,12 @@ impl Slots {
         self.cx.stores.set_queue(queued, limit);
     }
 
-    /// Whether `poll_output` has something.
+    /// Whether `poll_output` may have an output to return.
     pub fn has_output(&self) -> bool {
         !self.cx.outputs.is_empty() || self.cx.outputs.has_due() || self.cx.stores.has_acks_to_release()
     }
 
-    /// The next thing to do.
+    /// Returns the next effect that the driver must perform.
     pub fn poll_effect(&mut self) -> Option<Effect> {
         if self.cx.outputs.is_empty() {
             self.say_due();
@@ -139,8 +144,8 @@ impl Slots {
         self.cx.outputs.pop()
     }
 
-    /// The next thing to do, for a driver that has not called [`Slots::restore`]: markers are dropped, and every write counts as
-    /// durable at once.
+    /// Returns the next output, for a driver that has not called [`Slots::restore`]: markers are dropped, and every
+    /// write counts as durable at once.
     pub fn poll_output(&mut self) -> Option<Output> {
         loop {
             match self.poll_effect()? {
@@ -151,7 +156,8 @@ impl Slots {
         }
     }
 
-    /// Says what a turn has brought: acks to owners, to replicas what was shown, and to lessees who wants their rooms.
+    /// Sends the messages batched during this turn: acks to owners, commit offsets to replicas, and subscriber lists to
+    /// lease holders.
     fn say_due(&mut self) {
         let (mut acks, shown) = (self.cx.outputs.take_due(Due::Ack), self.cx.outputs.take_due(Due::Commit));
         if self.cx.stores.has_acks_to_release() {
@@ -201,7 +207,8 @@ impl Slots {
         }
     }
 
-    /// The node that orders the slot or is about to: by its term, else by what the disks hold, else by the ring.
+    /// The slot's current or expected owner: taken from its term, else from the disk contents that nodes advertise,
+    /// else from the ring.
     fn owner_of(&self, slot: u16) -> Option<NodeId> {
         let Some(table) = self.cx.liveness.table() else { return Some(self.cx.config.node) };
         let seats = self.terms.get(slot).map(|seat| seat.term.triple);

@@ -12,165 +12,169 @@ use crate::{
     wire::message::{Frame, Refusal},
 };
 
-/// Which slots these are and whose.
+/// The identity, limits and start state of one shard's slots.
 #[derive(Clone, Debug)]
 pub struct Config {
-    /// This node.
+    /// The id of this node.
     pub node: NodeId,
-    /// Its generation.
+    /// The generation of this node's process. It rises with each restart.
     pub generation: u64,
-    /// This shard.
+    /// The index of this shard.
     pub shard: u8,
-    /// Shards of the node; slots with `slot % shards == shard` are here.
+    /// The node's shard count. This shard handles the slots with `slot % shards == shard`.
     pub shards: u8,
-    /// Sizes and times.
+    /// Size limits and timeouts.
     pub limits: Limits,
-    /// Where new lineages start from; random per process.
+    /// The seed for new epoch ids, random per process.
     pub seed: u64,
-    /// Slots that go on where a clean stop left them; empty unless the node is a cluster of its own.
+    /// Slot state saved at the last graceful shutdown. Empty unless the node runs standalone.
     pub resume: BTreeMap<u16, Resume>,
-    /// When this process started, Unix milliseconds: nothing in `resume` is newer, so from here its retention counts.
+    /// When this process started, in Unix milliseconds. No frame in `resume` is newer, so their retention counts from
+    /// this time.
     pub started_ms: u64,
-    /// The highest `n` the store holds per slot: new lineages count on from there.
+    /// The highest offset in the store, by slot. A new epoch continues from there.
     pub heads: BTreeMap<u16, u64>,
 }
 
 /// A message to publish, encoded once by its origin.
 #[derive(Clone, Debug)]
 pub struct Publish {
-    /// Where to.
+    /// The target room.
     pub room: RoomKey,
-    /// `wire::message::FLAG_*`.
+    /// A combination of the `wire::message::FLAG_*` bits.
     pub flags: u16,
     /// Idempotency key; empty = none.
     pub id: ByteString,
-    /// The publisher's user; empty = anonymous.
+    /// The publisher's user id; empty for an anonymous publisher.
     pub from: ByteString,
-    /// Rooms and sockets left out.
+    /// Rooms and sockets that must not receive the message.
     pub except: Vec<ByteString>,
     /// The bytes members receive.
     pub payload: Bytes,
 }
 
-/// An answer to a shard.
+/// The reply to a shard's request.
 #[derive(Clone, Debug)]
 pub enum Answer {
-    /// To `handle_publish`.
+    /// The reply to `handle_publish`.
     Published(Result<Stamp, Refusal>),
-    /// To `handle_join`: from this output on the shard receives the room's frames.
+    /// The reply to `handle_join`. The shard receives the room's frames from this output on.
     Joined(Result<History, Refusal>),
-    /// To `handle_history`.
+    /// The reply to `handle_history`.
     History(Result<History, Refusal>),
-    /// To `handle_presence`.
+    /// The reply to `handle_presence`.
     Presence(Roster),
 }
 
-/// What the driver has to do.
+/// An action that the driver must perform.
 #[derive(Clone, Debug)]
 pub enum Output {
-    /// Hand the frame to the members on this shard of this node.
+    /// Deliver the frame to the room's members on one shard of this node.
     Deliver {
-        /// The shard.
+        /// The shard that has the members.
         shard: u8,
-        /// The frame.
+        /// The frame to deliver.
         frame: Arc<Frame>,
     },
-    /// Tell the members on this shard that continuity was lost (`room:gap`).
+    /// Notify the room's members on one shard that they may have missed messages (`room:gap`).
     Gap {
-        /// The shard.
+        /// The shard that has the members.
         shard: u8,
-        /// The room.
+        /// The room with the gap.
         room: RoomKey,
-        /// Where it goes on.
+        /// The position after which delivery continues.
         stamp: Stamp,
     },
-    /// Tell the members on this shard that show themselves who came or left.
+    /// Notify the room's presence members on one shard that a member joined or left.
     Presence {
-        /// The shard.
+        /// The shard that has the members.
         shard: u8,
-        /// The room.
+        /// The room with the gap.
         room: RoomKey,
-        /// Who.
+        /// The member that joined or left.
         change: Change,
     },
-    /// Answer a shard.
+    /// Reply to a shard's request.
     Answer {
-        /// Whom.
+        /// The request.
         ask: Ask,
-        /// What.
+        /// The reply.
         answer: Answer,
     },
-    /// Give the bytes to the lane of the peer; `handle_send_failed` if it does not take them, and `look_at_lanes` after the last.
+    /// Queue the bytes on a lane to the peer. Call `handle_send_failed` if the lane is full, and `look_at_lanes` after
+    /// the last send of the turn.
     Send {
-        /// The peer.
+        /// The peer to send to.
         to: NodeId,
-        /// `slot % LANES`.
+        /// The slot's lane: `slot % LANES`.
         lane: u8,
-        /// One application frame.
+        /// One encoded application frame.
         frame: Bytes,
     },
-    /// Give the bytes to the lane of the peer if it has room to spare; nobody is told if not.
+    /// Send best effort: queue the bytes on a lane to the peer if it has spare capacity, and otherwise drop them
+    /// silently.
     Toss {
-        /// The peer.
+        /// The peer to send to.
         to: NodeId,
-        /// `slot % LANES`.
+        /// The slot's lane: `slot % LANES`.
         lane: u8,
-        /// One application frame.
+        /// One encoded application frame.
         frame: Bytes,
     },
-    /// Keep the frame.
+    /// Append the frame to the store.
     Append {
-        /// The stamped frame.
+        /// The committed frame.
         frame: Arc<Frame>,
-        /// Its encoding.
+        /// The encoded frame.
         bytes: Bytes,
     },
-    /// Read from the store: frames with `after < n ≤ upto`, from one end of that range; answer with `handle_read`.
+    /// Read frames with `after < n ≤ upto` from the store, starting at one end of that range. Pass the result to
+    /// `handle_read`.
     Read {
-        /// Name of the question.
+        /// The id of this request.
         read: u64,
-        /// The room.
+        /// The room with the gap.
         room: RoomKey,
-        /// Exclusive.
+        /// The offset to read after, exclusive.
         after: u64,
-        /// Inclusive.
+        /// The upper bound of the offsets, inclusive.
         upto: u64,
-        /// At most so many.
+        /// The maximum number of frames.
         count: u32,
-        /// The newest of the range; else the oldest.
+        /// Whether to read the newest frames of the range instead of the oldest.
         newest: bool,
-        /// Nothing but what is among the room's newest so many.
+        /// Only the room's newest `size` frames may be returned.
         size: u32,
     },
-    /// Ask the peer (`wire::request::Request`); answer with `handle_fetched`.
+    /// Send a request (`wire::request::Request`) to a peer. Pass the reply to `handle_fetched`.
     Fetch {
-        /// Name of the question.
+        /// The id of this request.
         read: u64,
-        /// The peer.
+        /// The peer that receives the request.
         from: NodeId,
         /// The encoded request.
         request: Bytes,
     },
-    /// Read all that the store holds of a slot, page by page; answer with `handle_scanned`. After [`Slots::restore`] the frames
-    /// must come in order of their offsets, and the cursor must be the offset.
+    /// Read one page of the slot's frames from the store. Pass the result to `handle_scanned`. After [`Slots::restore`]
+    /// the frames must be in offset order, and the cursor must be the offset.
     Scan {
-        /// Name of the question.
+        /// The id of this scan.
         scan: u64,
-        /// The slot.
+        /// The slot to scan.
         slot: u16,
-        /// Where to go on, as the last answer said; 0 = from the beginning.
+        /// The cursor that the previous page returned; 0 for the first page.
         after: u64,
     },
-    /// What the store holds of the slot is not to be believed any more: forget all that was appended before.
+    /// Delete all of the slot's frames that were appended so far.
     Forget {
-        /// The slot.
+        /// The slot to scan.
         slot: u16,
     },
-    /// Answer a peer's request.
+    /// Reply to a peer's request.
     Respond {
-        /// The driver's name for the request.
+        /// The driver's id for the request.
         request: u64,
-        /// The encoded answer.
+        /// The encoded reply.
         body: Bytes,
     },
 }
@@ -178,19 +182,19 @@ pub enum Output {
 /// One step for a driver with a durable store. The store must apply writes in the order of these steps.
 #[derive(Clone, Debug)]
 pub enum Effect {
-    /// See [`Output`].
+    /// An action that every driver performs, with or without a durable store.
     Output(Output),
     /// Store `marker` for the slot until it is replaced or the slot is forgotten, and return it in
     /// [`StoredSlot::marker`](super::StoredSlot::marker) at the next start.
     Mark {
-        /// The slot.
+        /// The slot to scan.
         slot: u16,
         /// A few opaque bytes.
         marker: Bytes,
     },
     /// Call [`Slots::handle_confirmed`](super::Slots::handle_confirmed) when all earlier writes are durable, or have failed.
     Confirm {
-        /// The slot that waits.
+        /// The slot that waits for the confirmation.
         slot: u16,
         /// Identifies this request.
         id: u64,

@@ -1,7 +1,9 @@
-//! Graceful shutdown and cold start: saves each slot's state, restores it, and opens dormant slots (`dormant`).
+//! Graceful shutdown and cold start: saves each slot's state, restores it, and opens dormant slots (those with history
+//! but no owner).
 //!
-//! Invariants: a dormant slot is opened without waiting for a client, so that its history is counted and replicated; no new
-//! lineage starts while a node that may hold a better log can still be starting.
+//! Invariants:
+//! - A dormant slot is opened without waiting for a client, so that its history is counted and replicated.
+//! - No new epoch starts while a node that may hold a better log can still be starting.
 
 use std::{cmp::Reverse, collections::BTreeMap, time::Instant};
 
@@ -30,12 +32,13 @@ use saved::{Saved, decode_saved, save_seat};
 
 /// Ticks between two advertisements of an unchanged holding.
 const ADVERTISE_TICKS: u32 = 20;
-/// Ticks for which an unused slot waits for its last owner and replica before it is replicated in a new lineage.
+/// Ticks for which an unused slot waits for its last owner and replica before it is replicated in a new epoch.
 const ABSENT_TICKS: u32 = 300;
-/// Dormant slots are opened only while fewer scans of the store than this are running: a new lineage begins with one.
+/// Dormant slots are opened only while fewer store scans than this are running, because each new epoch begins with a
+/// scan.
 const SCANS_MAX: usize = 64;
 
-/// What the store has of one slot at the start.
+/// The stored state of one slot at startup.
 #[derive(Clone, Debug, Default)]
 pub struct StoredSlot {
     /// The highest offset of its retained frames; 0 = there are none.
@@ -54,7 +57,7 @@ pub(crate) struct ColdStart {
     saved: BTreeMap<u16, Saved>,
     /// The same on a node without a mesh, until the slot is opened.
     resume: BTreeMap<u16, Resume>,
-    /// Other nodes that the seeds name.
+    /// The number of other nodes in the seed list.
     expected_peers: usize,
 }
 
@@ -110,7 +113,7 @@ impl ColdStart {
         resume
     }
 
-    /// A slot of a node that has no others.
+    /// Opens a slot on a standalone node.
     pub(super) fn open_alone(&mut self, number: u16, terms: &mut Terms, cx: &mut Context) -> Book {
         let book = match self.resume.remove(&number) {
             Some(resume) => Book::resume(resume, cx.config.started_ms),
@@ -123,7 +126,7 @@ impl ColdStart {
         book
     }
 
-    /// This node enters a term, which outdates any saved state from before it.
+    /// Discards the slot's saved state if the term that this node enters supersedes it.
     pub(super) fn outdate_saved(&mut self, number: u16, entered: TermId) {
         let is_later =
             |saved: &Saved| entered.lineage != saved.stopped.term.id.lineage || entered.number > saved.stopped.highest;
@@ -168,7 +171,7 @@ impl ColdStart {
         holding.is_some_and(|holding| self.dormant.note(number, cx.config.node, holding))
     }
 
-    /// Advertises to a peer what this node holds of the dormant slots that `meant` selects.
+    /// Advertises to a peer what this node holds of the selected dormant slots.
     pub(super) fn advertise(&self, node: NodeId, meant: impl Fn(u16) -> bool, cx: &mut Context) {
         for slot in self.dormant.slots().filter(|slot| meant(*slot)) {
             self.send_holding(&[node], slot, cx);
@@ -260,15 +263,15 @@ impl ColdStart {
         self.take_saved_book(number, now, now_ms, cx)
     }
 
-    /// Removes the saved state of a slot and returns its book.
+    /// Removes the saved state of a slot and returns its log.
     fn take_saved_book(&mut self, number: u16, now: Instant, now_ms: u64, cx: &Context) -> Option<Book> {
         let saved = self.saved.remove(&number)?;
         let intact = cx.disk.complete_log(number) == Some(saved.stopped.term.id.lineage);
         saved.book(&cx.config.limits, now, now_ms).filter(|_| intact)
     }
 
-    /// The seats of a slot that this node opens. The replica is a node with a working store, preferably the one that already
-    /// holds the most of the slot.
+    /// The replica set for a slot that this node opens. The replica is a node with a working store, preferably the one
+    /// that already holds the most of the slot.
     pub(super) fn seats_for(&self, number: u16, now: Instant, cx: &Context) -> Triple {
         let mut others = cx.liveness.candidates(number, now);
         others.sort_by_key(|life| {

@@ -70,7 +70,7 @@ impl Context {
         }
     }
 
-    /// This life of this node.
+    /// This node's current incarnation.
     pub(super) fn me(&self) -> Life {
         Life { node: self.config.node, generation: self.config.generation }
     }

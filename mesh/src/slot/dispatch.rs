@@ -26,7 +26,7 @@ use crate::{
 };
 
 impl Slots {
-    /// A new view: slots may change hands.
+    /// Handles a new cluster view, which may change the owners of slots.
     pub fn handle_view(&mut self, view: &View, now: Instant, now_ms: u64) {
         self.cx.timers.set_time(now, now_ms);
         self.cx.timers.start_ticking(now);
@@ -39,7 +39,7 @@ impl Slots {
         self.reassign_presence(now, now_ms);
     }
 
-    /// The link to this process of `node` is up: everything that waits for it goes out.
+    /// Handles a new link to an incarnation of `node`, and sends everything that was waiting for it.
     pub fn handle_link_up(&mut self, node: NodeId, generation: u64, now: Instant, now_ms: u64) {
         self.cx.liveness.link_up(node, generation, now);
         self.tell_terms(node);
@@ -54,7 +54,7 @@ impl Slots {
         self.perform_presence(now, now_ms);
     }
 
-    /// A peer that is linked anew hears of all, and when that is all.
+    /// Sends a newly linked peer all terms, followed by an end marker in each lane.
     fn tell_terms(&mut self, node: NodeId) {
         for lane in 0..LANES {
             self.cx.send_store_state(node, u16::from(lane));
@@ -67,7 +67,7 @@ impl Slots {
         }
     }
 
-    /// The link to `node` is down: it gets nothing until it asks again, and its streams are broken.
+    /// Handles a lost link: drops the subscriptions of `node`, and marks this node's subscriptions there as broken.
     pub fn handle_link_down(&mut self, node: NodeId, now: Instant, now_ms: u64) {
         self.cx.liveness.link_down(node);
         self.cx.stores.forget_peer(node);
@@ -78,8 +78,9 @@ impl Slots {
         self.perform_presence(now, now_ms);
     }
 
-    /// A frame for `node` was dropped because this lane to it is full. What it owns of the lane's slots gets our publishes
-    /// again, in order, with the next retry; what it follows of them it is told to ask for anew.
+    /// Handles a frame that was dropped because the lane to `node` is full. For the lane's slots that `node` owns,
+    /// pending publishes are resent in order at the next retry. For those that it subscribes to, it is notified to
+    /// resubscribe.
     pub fn handle_send_failed(&mut self, node: NodeId, lane: u8, now: Instant) {
         self.slots.handle_overflow(node, lane, now, &mut self.cx);
         self.terms.replicate_again(node, lane);
@@ -94,9 +95,9 @@ impl Slots {
         self.cx.liveness.note_traffic(received, now);
     }
 
-    /// One application frame from a peer's lane. An error means the bytes were dropped and nothing changed.
+    /// Handles one application frame from a peer's lane. On an error, the bytes are dropped and no slot changes.
     pub fn handle_frame(&mut self, from: NodeId, bytes: &Bytes, now: Instant, now_ms: u64) -> Result<(), DecodeError> {
-        // The lane's buffer holds many frames; a copy keeps one quiet room from pinning all of it.
+        // The lane's buffer holds many frames. Copy this one so that a quiet room does not keep the whole buffer alive.
         let bytes = Bytes::copy_from_slice(bytes);
         self.cx.liveness.note_heard(from, now);
         if Notice::is(&bytes) {
@@ -193,7 +194,7 @@ impl Slots {
         Ok(())
     }
 
-    /// What another node says about a slot.
+    /// Handles a peer's election, replication or merge message for a slot.
     pub(super) fn handle_say(&mut self, from: NodeId, number: u16, say: Say, now: Instant, now_ms: u64) {
         let Some(from) = self.cx.liveness.linked_life(from) else { return };
         match say {
@@ -241,7 +242,7 @@ impl Slots {
         }
     }
 
-    /// The owner dropped frames for us: say our interest in the rooms of that shard and lane again.
+    /// Resubscribes to the rooms of one shard and lane of an owner that dropped frames for this node.
     fn handle_resync(&mut self, from: NodeId, (shard, of): (u8, u8), lane: u8, now: Instant, now_ms: u64) {
         let of = u16::from(of.max(1));
         let meant = |number: u16| number % of == u16::from(shard) && lane_of(number) == lane;
@@ -250,7 +251,8 @@ impl Slots {
         self.perform_presence(now, now_ms);
     }
 
-    /// Another node reads; `request` is the driver's name for it. Answered by `Output::Respond`.
+    /// Handles a peer's request for history, presence, a backfill page or a slot's replica set. `request` is the
+    /// driver's id for it. The reply is `Output::Respond`.
     pub fn handle_history_request(&mut self, request: u64, body: &[u8]) {
         let parsed = match Request::decode(body) {
             Ok(Request::History { room, after, upto, of, count, newest, size, oldest_ms }) => {
@@ -277,7 +279,7 @@ impl Slots {
         }
     }
 
-    /// The owner's answer; `None` = it could not be asked.
+    /// Handles a peer's reply to `Output::Fetch`; `None` if the request failed.
     pub fn handle_fetched(&mut self, read: u64, body: Option<Bytes>, now_ms: u64) {
         if let Some(now) = self.cx.timers.now()
             && self.backfill.handle_copied(read, body.as_ref(), now, &mut self.terms, &mut self.cx)

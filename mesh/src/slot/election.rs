@@ -1,7 +1,9 @@
-//! Who owns what, and who can be reached: views and links turn slots from owned to followed and back.
+//! Role changes: handles cluster views and link events, and switches a slot between owner and subscriber.
 //!
-//! Invariants: nothing that waits is lost when a slot changes hands: publishes and joins are done again in their order
-//! under the new role; interest of a peer lives as long as its link.
+//! Invariants:
+//! - No pending request is lost when a slot changes its owner. Publishes and joins are retried in order under the new
+//!   role.
+//! - A peer's subscriptions end with its link.
 
 use std::time::{Duration, Instant};
 
@@ -29,7 +31,7 @@ pub(crate) use term_state::{Copy, Durability, Hole, Lead, Role, Seat, Source};
 use terms::Previous;
 pub(crate) use terms::{Terms, Transition};
 
-/// A copy lacks nothing before its end.
+/// The backfill step and fence of a copy that has no holes.
 const NOTHING: (Hole, u64) = (Hole::Closed, u64::MAX);
 /// How long a new owner keeps a slot that the ring assigns to another node.
 const STAY: Duration = Duration::from_millis(500);
@@ -53,13 +55,14 @@ impl Slots {
         self.apply(number, transition, now, now_ms);
     }
 
-    /// A member of our term wants the next one: it gets our vote if nobody has it.
+    /// Handles a vote request, like Raft's `RequestVote`. Grants it if the proposal is valid and this node has not
+    /// voted for another.
     pub(super) fn handle_ask(&mut self, number: u16, from: Life, next: Term, now: Instant, now_ms: u64) {
         let me = self.cx.me();
         if self.terms.vote(number, from, &next, &mut self.cx) {
-            // The second vote: the term exists.
+            // This is the second vote, so the term now exists.
             self.enter(number, next, now, now_ms);
-            // The asker may be dead by now: who has a seat must hear of it all the same.
+            // The proposer may have died, so notify every member of the new replica set.
             let seated = next.triple.members().filter(|life| *life != from && *life != me);
             for life in std::iter::once(from).chain(seated) {
                 self.cx.say(number, life, Say::Exists(next));
@@ -67,7 +70,7 @@ impl Slots {
         }
     }
 
-    /// Goes over to a term that exists.
+    /// Enters a term that already exists, and takes the role that it assigns to this node.
     pub(super) fn enter(&mut self, number: u16, next: Term, now: Instant, now_ms: u64) {
         let me = self.cx.me();
         let Previous { role, follows, ended, keeps } = self.terms.leave(number, &next, me);
@@ -86,14 +89,15 @@ impl Slots {
                 let brought = lead.merge.is_some();
                 let book = self.step_down(number, lead, now, now_ms);
                 self.cx.disk.note_head(number, book.as_ref().map_or(0, |book| book.n));
-                // What it stamped and nobody acked may be stamped otherwise by now.
-                // And the disk has forgotten what was brought to another lineage.
+                // Discard the log if it has uncommitted frames, whose offsets the new owner may have reassigned, or if
+                // a merge has removed its frames from the disk.
                 let book = book.filter(|book| !brought && book.tail.is_empty());
                 let whole = book.is_some() && follows;
                 (book, whole, NOTHING)
             }
             Some(Role::Copies(copy)) => (copy.book, copy.whole && follows, (copy.hole, copy.fence)),
-            // The replica let it take over: nothing was shown since it was the replica itself.
+            // If the replica proposed this witness as owner, nothing was committed since it was the replica itself, so
+            // its copy is complete.
             Some(Role::Watches(kept)) => (kept, follows && next.triple.owner == me, NOTHING),
             None => (None, false, NOTHING),
         };
@@ -107,7 +111,8 @@ impl Slots {
             return match book {
                 Some(book) if whole => self.lead(number, next, book, Some(now + STAY), now, now_ms),
                 book => {
-                    // Nobody asks this of a node that is not whole; if it happens all the same, nothing is proved.
+                    // An incomplete copy is never proposed as owner. If it happens anyway, continuity is unproven, so
+                    // start a new epoch.
                     self.terms.assume(number, next, Role::Copies(Copy::new(book, whole, missing)));
                     self.begin_lineage(number, now, now_ms);
                 }
@@ -122,7 +127,8 @@ impl Slots {
         if (ended.is_some() || missed)
             && let Some(follower) = self.slots.follower_mut(number)
         {
-            // The owner may be the same node, and may have been another meanwhile: it is asked anew all the same.
+            // Force a resubscribe even if the owner is the same node, because another node may have owned the slot in
+            // between.
             follower.set_owner(None);
         }
         self.reassign(number, now);
@@ -139,15 +145,15 @@ impl Slots {
         now: Instant,
         now_ms: u64,
     ) {
-        // What is published while it takes over is stamped in this term.
+        // Publishes that are retried during the takeover get their offsets in this term.
         book.begin(term.id);
         self.terms.assume(number, term, Role::Leads(Lead { base: book.n, stays_until, ..Lead::default() }));
         self.take_over(number, book, None, now, now_ms);
         self.begin(number, now_ms);
     }
 
-    /// The slot is ours now, with all that the book holds. Members here get what they did not have yet, or are told. `begins`
-    /// names the lineage that goes on from here, where it is another one.
+    /// Makes this node the slot's owner with the given log. Local members receive the frames that they missed, or a gap
+    /// notice. `begins` is the first term of a new epoch, if one starts.
     pub(super) fn take_over(&mut self, number: u16, mut book: Book, begins: Option<TermId>, now: Instant, now_ms: u64) {
         let follower = match self.slots.remove(number) {
             Some(Slot::Follower(follower)) => Some(follower),
@@ -184,7 +190,7 @@ impl Slots {
         }
     }
 
-    /// The owner begins or goes on in a new term: everybody hears of it, and the replica gets the tail.
+    /// Starts a term as the owner: announces it to all peers and sends the tail to the replica.
     pub(super) fn begin(&mut self, number: u16, now_ms: u64) {
         let Some(mut owner) = self.owner(number) else { return };
         owner.announce();
@@ -192,8 +198,9 @@ impl Slots {
         self.terms.note_owner_changed();
     }
 
-    /// The slot is another's now: follow it with the rooms that have members here, and publish to it what was not shown.
-    /// Its seat is one that leads no more. What was held is given back.
+    /// Turns an owned slot into a subscribed one: subscribes to the rooms with local members, and forwards the
+    /// uncommitted local publishes to the new owner. The term state must already have its new role. Returns the slot's
+    /// log.
     fn step_down(&mut self, number: u16, lead: Lead, now: Instant, now_ms: u64) -> Option<Book> {
         let Some(Slot::Owner(mut book)) = self.slots.remove(number) else { return None };
         let follower = Follower::from_owner(number, &mut book);
@@ -222,7 +229,7 @@ impl Slots {
         Some(book)
     }
 
-    /// A slot that is led elsewhere: follow who leads it now.
+    /// Points a slot that another node owns at its current owner, and resends the pending requests there.
     pub(super) fn reassign(&mut self, number: u16, now: Instant) {
         let owner = self.owner_of(number);
         let Some(follower) = self.slots.follower_mut(number) else { return };
@@ -241,7 +248,8 @@ impl Slots {
         }
     }
 
-    /// A slot that a client needs and this node does not own: opens it if that is this node's task, else follows its owner.
+    /// Handles a slot that a client needs and this node does not own: opens it if this node should own it, and
+    /// otherwise subscribes at its owner.
     pub(super) fn open_or_follow(&mut self, number: u16) {
         let Some(now) = self.cx.timers.now() else { return };
         if self.terms.is_ownerless(number, &self.cx) && self.owner_of(number) == Some(self.cx.config.node) {
@@ -250,7 +258,7 @@ impl Slots {
         self.reassign(number, now);
     }
 
-    /// Becomes the owner of an ownerless slot, unless other nodes may still bring better evidence.
+    /// Becomes the owner of an ownerless slot, unless other nodes may still advertise a better log.
     pub(super) fn open_ownerless(&mut self, number: u16, now: Instant, now_ms: u64) {
         match self.cold_start.opening(number, &self.terms, now, now_ms, &self.cx) {
             Some(Opening::Resume(term, book)) => {
@@ -262,7 +270,7 @@ impl Slots {
         }
     }
 
-    /// Requests the wanted replica set; one with another owner only when all frames are committed.
+    /// Proposes the wanted replica set. A change of owner is proposed only when all frames are committed.
     fn change_seats(&mut self, number: u16, now: Instant, now_ms: u64) {
         let wanted = self.moves.next_replica_set(number, &self.terms, now, &self.cx);
         let hands_over = wanted.is_some_and(|triple| triple.owner != self.cx.me());
@@ -297,18 +305,19 @@ impl Slots {
     }
 }
 
-/// A publish as it was before somebody stamped it.
+/// Strips a frame's position so that it can be published again, marked as a resend.
 fn unstamped(frame: &Frame) -> Frame {
     Frame { lineage: 0, term: 0, n: 0, prev: 0, flags: frame.flags | FLAG_AGAIN, ..frame.clone() }
 }
 
-/// This node went over from a lineage to that term of another.
+/// Announces that this node left the epoch of `ended` for the term `next`.
 fn say_left(number: u16, ended: &Term, next: Term, cx: &mut Context) {
     if ended.triple.owner != cx.me() {
-        // If it still leads, it has to know that members here were shown what it had, and follow it no more.
+        // If the old owner is still running, it must learn that members here received its frames and have moved to
+        // another epoch.
         return cx.say(number, ended.triple.owner, Say::Exists(next));
     }
-    tracing::info!(slot = number, lineage = next.id.lineage, "a lineage ended; its members go over to another");
+    tracing::info!(slot = number, lineage = next.id.lineage, "the slot's epoch was merged into another; its members move to that epoch");
     for node in cx.liveness.linked().collect::<Vec<_>>() {
         cx.say_to(number, node, Say::Exists(next));
     }

@@ -23,19 +23,19 @@ pub(crate) use shards::Shards;
 pub(crate) use slot_log::{Book, BookRoom, Nodes, Rules, Verdict, Waiter};
 pub(crate) use term_starts::Starts;
 
-/// Who waits for an answer: a shard of this node, and its own name for the question.
+/// Identifies a request from a shard of this node, so that the reply can be routed back.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Ask {
-    /// The asking shard.
+    /// The requesting shard.
     pub shard: u8,
-    /// Its token.
+    /// The shard's id for the request.
     pub token: u64,
 }
 
-/// The place a message got.
+/// The position of a message in its slot: epoch and offset.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Stamp {
-    /// The slot's lineage.
+    /// The slot's epoch.
     pub lineage: u64,
     /// The offset; 0 for a volatile message.
     pub n: u64,

@@ -1,12 +1,16 @@
-//! A lineage that begins without two votes: its owner goes on from whatever it holds, and nothing is proved.
+//! Starts a new epoch when two votes cannot be had. The new owner continues from the data that it holds, without proof
+//! of continuity. This corresponds to an unclean leader election in Kafka.
 //!
-//! It may hold a copy that is whole up to its end. Else it has a disk with a past, which nobody may bring it a second time, and
-//! frames in memory: of a copy that was being made, or those that members here were shown. Perhaps nobody else has them any
-//! more, and whoever publishes them again has to be answered. So the disk is looked through for what was published, and what
-//! memory has beyond that is brought into the new lineage as at a heal, as history and nothing new.
+//! If the node has a replica log without holes, it continues that log. Otherwise it has old frames on disk, which a
+//! merge must not add a second time, and frames in memory: from an unfinished backfill, or delivered to local members.
+//! These may be the last copies, and a resend of them must be recognized. So the owner scans its disk to rebuild the
+//! deduplication state, then merges the frames that only memory has into the new epoch, as history that is not
+//! delivered again.
 //!
-//! Invariants: nothing is stamped for anybody, and nobody is asked to bring anything, before that is done; a disk that cannot be
-//! read has nothing; no two frames on one disk have one number.
+//! Invariants:
+//! - No publish gets an offset and no merge is accepted before that is done.
+//! - A disk that cannot be read counts as empty.
+//! - No two frames on one disk have the same offset.
 
 use std::{sync::Arc, time::Instant};
 
@@ -24,7 +28,7 @@ mod merge;
 pub(crate) use merge::Merge;
 
 impl Slots {
-    /// Goes on without two votes.
+    /// Starts a new epoch with this node as the owner, without a vote.
     pub(super) fn begin_lineage(&mut self, number: u16, now: Instant, now_ms: u64) {
         self.backfill.cancel_offer(number);
         let saved = self.cold_start.dormant().last_term(number).map(|term| term.id.number);
@@ -49,8 +53,9 @@ impl Slots {
 
         match self.slots.get_mut(number) {
             Some(Slot::Owner(owned)) => {
-                // Who is cut off is shown nothing of this lineage, though its link may not have ended yet: what begins here is
-                // news to it. If it is not cut off after all, it asks again.
+                // Drop unreachable subscribers even if their link is still up. They then receive no frame of this
+                // epoch, so a merge can deliver its frames to them as new. A node that is reachable after all
+                // resubscribes.
                 owned.drop_nodes(|node| !self.cx.liveness.is_responsive(node, now));
                 self.cx.outputs.schedule(Due::Leases, number);
                 owned.restamp(id, now);
@@ -77,7 +82,7 @@ impl Slots {
         }
     }
 
-    /// What members here were shown by an owner that is gone.
+    /// Collects the frames that local members received from the previous owner, to merge them into the new epoch.
     fn find_shown(&mut self, number: u16) {
         let Some(follower) = self.slots.follower(number) else { return };
         let rooms = follower.rooms().values();
@@ -90,7 +95,7 @@ impl Slots {
         }
     }
 
-    /// A part of what the disk has.
+    /// Adds one page of the disk scan to the deduplication state.
     pub(super) fn handle_recalled(&mut self, number: u16, scanned: Option<Scanned>, now: Instant, now_ms: u64) {
         if self.terms.get(number).is_none_or(|seat| seat.lead().is_none()) {
             return;
@@ -107,7 +112,7 @@ impl Slots {
         }
     }
 
-    /// It is known what is on disk: what memory has beyond that is brought, and then the slot is open.
+    /// After the disk scan: merges the frames that only memory has, then opens the slot for publishes.
     fn end_recall(&mut self, number: u16, now: Instant, now_ms: u64) {
         let (me, base) = (self.cx.me(), self.cx.scans.merge_base(number));
         let Some(lead) = self.terms.lead_mut(number) else { return };
@@ -119,7 +124,7 @@ impl Slots {
             let Some(book) = self.slots.book_mut(number) else { return };
             let verdict = book.publish(brought(&frame, me, oseq, true), false, &rules);
             if let Verdict::Refuse(why) = verdict {
-                tracing::warn!(slot = number, ?why, "history that only memory had is lost");
+                tracing::warn!(slot = number, ?why, "could not add in-memory history to the new epoch; those messages are lost");
                 break;
             }
             self.perform(number, verdict, Waiter::There { node: me.node, shard: MERGED, oseq }, now_ms);
@@ -128,7 +133,7 @@ impl Slots {
         self.release_tail(number, now_ms);
     }
 
-    /// Goes on with what is being brought over.
+    /// Advances a merge: sends the next frames, reads more from the store, or finishes.
     pub(super) fn merge(&mut self, number: u16, now: Instant, now_ms: u64) {
         let Some(lead) = self.terms.lead_mut(number) else {
             return self.backfill.continue_merge(number, &mut self.terms, &mut self.cx);
@@ -137,7 +142,7 @@ impl Slots {
             && merge.advance(number, &mut self.cx)
         {
             let into = merge.target();
-            // All of it is there now, under other names.
+            // The winning epoch now has all these frames, under new offsets.
             self.cx.disk.forget(number, &mut self.cx.outputs);
             self.enter(number, into, now, now_ms);
         }
@@ -151,7 +156,7 @@ impl Slots {
         self.release_tail(number, now_ms);
     }
 
-    /// A part of what this node stored of the slot.
+    /// Queues the frames of one scanned page that the merge target lacks.
     pub(super) fn handle_merge_scanned(&mut self, number: u16, scanned: Option<Scanned>, now: Instant, now_ms: u64) {
         let Some(merge) = self.backfill.merging(number, &mut self.terms) else { return };
         let was_read = scanned.is_some();

@@ -1,16 +1,17 @@
-//! Presence: who is in a room and says so, kept by the slot's owner, seen alike by every node that asks.
+//! Presence: the list of a room's members, held by the slot's owner and replicated to the nodes that have members in
+//! the room.
 //!
-//! Of every room with presence each node has a [`Roll`](roll::Roll). A node is the single writer of its own members; the
-//! owner lists what the nodes say and numbers every change; the other nodes list what the owner says. So everybody sees the
-//! changes in one order, and a socket is listed before its join goes on.
+//! Each node has a [`Roll`](roll::Roll) for each of its rooms with presence. A node is the only writer of its own
+//! members and reports them to the owner. The owner gives every change a sequence number, and the other nodes apply the
+//! owner's changes. So all members see the changes in the same order, and a socket is listed before its join continues.
 //!
 //! Invariants:
-//! - what a roll lists changes together with what its node's members are told (`Effect::Tell`): a list and the notices
-//!   after it always add up;
-//! - whatever gets lost between two nodes is made good by saying everything again (`Said::Mine`), and what differs is
-//!   told as changes;
-//! - after a change of the view, or when words may be lost, owners hold their lists back for `SETTLE` until the nodes have
-//!   said their members again; members nobody vouched for by then are ghosts (`ghosts`).
+//! - A list changes together with the notification of local members (`Effect::Tell`), so a snapshot and the later
+//!   events are always consistent.
+//! - After any loss between two nodes, the subscriber resends all its members (`Said::Mine`), and the differences are
+//!   reported as changes.
+//! - After a view change or a possible loss, owners withhold their lists for `SETTLE` while the nodes resend their
+//!   members. Members that no node has confirmed by then enter their grace period.
 
 use std::{
     collections::{BTreeMap, BTreeSet, HashMap, VecDeque},
@@ -47,65 +48,66 @@ pub(crate) use parts::assert_one_form;
 pub use requests::Roster;
 use roll::{Crowded, Roll, Stream};
 
-/// How long owners wait for what the other nodes say after a change of the view.
+/// How long owners wait after a view change for the other nodes to resend their members.
 const SETTLE: Duration = Duration::from_secs(1);
-/// How soon what waits is looked at again.
+/// The interval between retries for rooms with waiting joins or subscriptions.
 const RETRY: Duration = Duration::from_millis(250);
-/// After how long without an answer everything is said again although nothing is known to have been lost.
+/// How long a node waits for the owner's reply before it resends its members, even if no loss is known.
 const PATIENT: Duration = Duration::from_secs(1);
 
-/// A member that shows itself.
+/// A member of a room's presence list.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Member {
-    /// Its name, unique in the cluster: a socket id.
+    /// The socket id, which is unique in the cluster.
     pub id: ByteString,
-    /// What others see of it. Opaque here.
+    /// The data that other members see. Opaque to this crate.
     pub body: ByteString,
 }
 
-/// A change of who is present.
+/// A member joined or left a room's presence list.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Change {
-    /// Who.
+    /// The member that joined or left.
     pub member: Member,
-    /// Came; else left.
+    /// `true` for a join, `false` for a leave.
     pub joined: bool,
 }
 
-/// What follows from an input, to be performed in order.
+/// An action that results from a presence input. Actions are performed in order.
 #[derive(Debug)]
 enum Effect {
-    /// Say this to a node, in the lane of the room.
+    /// Send the bytes to a node, in the room's lane.
     Send { to: NodeId, room: RoomKey, bytes: Bytes },
-    /// Tell the members on these shards.
+    /// Notify the members on these shards of a change.
     Tell { room: RoomKey, shards: Shards, change: Change },
-    /// The member is listed: its join goes on.
+    /// Continue a join whose member is now listed.
     Proceed { room: RoomKey, join: PendingJoin },
-    /// The join is refused.
+    /// Refuse a join.
     Refuse { ask: Ask, why: Refusal },
 }
 
-/// All rolls of one shard's slots. See the module.
+/// The presence lists of all rooms in one shard's slots.
 #[derive(Debug)]
 pub(crate) struct Presence {
     me: NodeId,
-    /// How long ghosts stay.
+    /// The grace period for which the members of an unreachable node stay listed.
     ghost: Duration,
-    /// Nodes that cannot be reached, and when their members leave.
+    /// Unreachable nodes, each with the end of its members' grace period.
     ghosts: BTreeMap<NodeId, Instant>,
-    /// The nodes of the view.
+    /// The nodes in the current view.
     here: BTreeSet<NodeId>,
-    /// The process of each node that was last linked to.
+    /// The generation of each node at its last link.
     generations: BTreeMap<NodeId, u64>,
     rolls: HashMap<RoomKey, Roll>,
-    /// Slots that another node led a moment ago, and until when others may know of members there that we do not.
+    /// Slots recently taken over from another owner, each with the time until which other nodes may know members that
+    /// this node does not.
     taken: BTreeMap<u16, Instant>,
-    /// Owners hold their lists back until then.
+    /// Until this time, this node withholds the lists that it owns, while other nodes resend their members.
     settle_at: Option<Instant>,
-    /// Rooms where somebody waits for an owner.
+    /// Rooms in which a join or the subscription is waiting for the owner.
     waiting: BTreeSet<RoomKey>,
     wake_at: Option<Instant>,
-    /// Questions to owners about who is present, by the name of their reading.
+    /// Presence queries sent to owners, by request id.
     asked: HashMap<u64, (RoomKey, Ask)>,
     effects: VecDeque<Effect>,
 }
@@ -128,7 +130,8 @@ impl Presence {
         }
     }
 
-    /// The roll of a room, if need be a new one. Where another owner had one a moment ago, the others are heard first.
+    /// Returns the room's list, and creates it if needed. A new list in a slot that was just taken over is withheld
+    /// until the other nodes have resent their members.
     fn roll(&mut self, room: &RoomKey, owner: Option<NodeId>, now: Instant) -> &mut Roll {
         let taken = owner == Some(self.me) && self.taken.get(&room.slot()).is_some_and(|until| now < *until);
         if taken && !self.rolls.contains_key(room) {
@@ -137,12 +140,12 @@ impl Presence {
         self.rolls.entry(room.clone()).or_insert_with(|| Roll::new(owner))
     }
 
-    /// This node leads a slot that another one led.
+    /// Records that this node took the slot over from another owner.
     pub(super) fn take(&mut self, slot: u16, now: Instant) {
         self.taken.insert(slot, now + self.ghost);
     }
 
-    /// A member of this node shows itself; its join proceeds when it is listed.
+    /// Adds a local member. Its join continues once the owner has listed it.
     fn enter(&mut self, room: &RoomKey, owner: Option<NodeId>, member: Member, join: PendingJoin, now: Instant) {
         let me = self.me;
         let roll = self.roll(room, owner, now);
@@ -154,7 +157,7 @@ impl Presence {
             }
         } else if is_new {
             match (roll.owner, roll.stream) {
-                // The list that is on its way is older than this member: it is said in addition.
+                // The members already sent to the owner do not include this one, so send it separately.
                 (Some(owner), Stream::Following | Stream::Asking { asked_at: Some(_) }) => {
                     let (id, body) = (member.id.as_bytes(), member.body.as_bytes());
                     let bytes = Said::Enter { id, body }.encode(room);
@@ -171,8 +174,8 @@ impl Presence {
         self.advance(room);
     }
 
-    /// A member of this node is not present any more, or never will be. One whose client came back on another shard or node
-    /// before this was said stays there.
+    /// Removes a local member, or cancels its pending join. A member whose client has already reconnected on another
+    /// shard or node stays listed.
     fn depart(&mut self, room: &RoomKey, id: &ByteString, shard: u8) {
         let me = self.me;
         let Some(roll) = self.rolls.get_mut(room).filter(|roll| !roll.has_moved(id, shard)) else { return };
@@ -193,8 +196,8 @@ impl Presence {
         self.forget_if_unused(room);
     }
 
-    /// What a node says about a room that `owner` owns. `false` if this node cannot take it, and the other one has to say
-    /// everything again, here or elsewhere. An error means that nothing changed.
+    /// Handles a peer's presence message for a room that `owner` owns. Returns `false` if this node cannot accept it,
+    /// so the peer must resend all its members to the current owner. On an error, nothing changes.
     fn handle_said(
         &mut self,
         from: NodeId,
@@ -232,7 +235,7 @@ impl Presence {
         }
     }
 
-    /// The slot's owner may be another, or may have forgotten us: rolls follow.
+    /// Points each list at its slot's current owner, and resends the local members where the owner has changed.
     fn handle_owners(&mut self, owner_of: impl Fn(u16) -> Option<NodeId>, alone: bool, now: Instant) {
         self.settle_at = if alone { Some(now) } else { Some(now + SETTLE) };
         let rooms: Vec<RoomKey> = self.rolls.keys().cloned().collect();
@@ -242,7 +245,7 @@ impl Presence {
             let before = std::mem::replace(&mut roll.owner, owner);
             roll.begin_again();
             if let Some(to) = before.filter(|before| *before != self.me) {
-                // It may not know yet that it is the owner no more, or be it again soon.
+                // The previous owner may not know yet that it lost the slot, or may soon own it again.
                 let bytes = Said::Elsewhere.encode(&room);
                 self.effects.push_back(Effect::Send { to, room: room.clone(), bytes });
             }
@@ -255,7 +258,8 @@ impl Presence {
         }
     }
 
-    /// A node cannot be reached: its members are ghosts where we list them, and what it owns waits for it.
+    /// Handles a lost link. The node's members enter their grace period in the lists owned here, and the lists that it
+    /// owns wait for a resync.
     pub(super) fn handle_link_down(&mut self, node: NodeId, now: Instant) {
         let me = self.me;
         let owned = self.rolls.iter_mut().filter(|(_, roll)| roll.owner == Some(me));
@@ -272,7 +276,7 @@ impl Presence {
     }
 
     pub(super) fn poll_timeout(&self) -> Option<Instant> {
-        // While others are to be heard no ghost leaves.
+        // No grace period ends while the lists are withheld.
         let leave_at = self.ghosts.values().min().map(|at| self.settle_at.map_or(*at, |settle_at| settle_at.max(*at)));
         [self.wake_at, self.settle_at, leave_at].into_iter().flatten().min()
     }
@@ -281,7 +285,8 @@ impl Presence {
         self.taken.retain(|_, until| now < *until);
         let settles = self.settle_at.is_some_and(|at| at <= now);
         self.settle_at = self.settle_at.filter(|_| !settles);
-        // Ghosts leave before joins go on: a list is read when its join does, and must not be ahead of the notices.
+        // Remove expired members before joins continue. A join reads the list when it continues, and that list must not
+        // be ahead of the notifications.
         self.lay_ghosts(now);
         if settles {
             self.settle(now);
@@ -302,7 +307,7 @@ impl Presence {
         }
     }
 
-    /// Lets joins go on whose member is listed, if the list is whole.
+    /// Continues the joins whose member is listed, if the list is complete.
     fn advance(&mut self, room: &RoomKey) {
         let settled = self.settle_at.is_none();
         let Some(roll) = self.rolls.get_mut(room) else { return };
@@ -313,7 +318,7 @@ impl Presence {
         }
     }
 
-    /// Looks at the room again soon, if anything waits in it.
+    /// Schedules a retry if a join or the subscription of the room is waiting.
     fn wait(&mut self, room: &RoomKey, now: Instant) {
         let me = self.me;
         if self.rolls.get(room).is_some_and(|roll| roll.is_waiting(me)) {

@@ -1,8 +1,12 @@
-//! Joins and history: from memory when it has the answer, else read from the store or from the owner.
+//! Joins and history requests: served from memory if possible, otherwise from the store or the owner.
 //!
-//! Invariants: a question is fixed when it is taken: its bounds, and the facts its answer is judged by, are of one moment of
-//! the owner. A page answers that moment. A join answers the present: what came after its reading is taken from memory at
-//! the moment of the answer, or read too when memory has let it go. A join is a member from its answer on, never before.
+//! Invariants:
+//! - A read is a snapshot: its bounds and the room state that it is evaluated against come from one moment at the
+//!   owner.
+//! - A history page reflects that snapshot.
+//! - A join reflects the present. Frames committed during its read are added from memory, or read too if memory has
+//!   evicted them.
+//! - A joining socket becomes a member with the reply, never before.
 
 use std::{sync::Arc, time::Instant};
 
@@ -29,11 +33,11 @@ pub(crate) use deferred::Early;
 use pending::{Asker, PendingPage, Reading};
 pub(crate) use pending::{PendingJoin, Reads};
 
-/// A room that outruns its reader this often is too busy to be joined with history now.
+/// A join fails if the room outruns its history read this many times.
 const ATTEMPTS_MAX: u8 = 8;
 
 impl Slots {
-    /// A socket on `ask.shard` joins `room`. Answered by `Answer::Joined`.
+    /// Joins a socket on `ask.shard` to `room`. The reply is `Answer::Joined`.
     pub fn handle_join(&mut self, room: &RoomKey, want: Want, ask: Ask, now: Instant, now_ms: u64) {
         let deadline = now + self.cx.config.limits.patience_of(want);
         self.join(room, PendingJoin::new(ask, want, deadline, false), now, now_ms);
@@ -50,12 +54,12 @@ impl Slots {
         }
     }
 
-    /// The last member on `shard` left `room`.
+    /// Records that the last member on `shard` left `room`.
     pub fn handle_leave(&mut self, room: &RoomKey, shard: u8, now: Instant) {
         self.slots.remove_member_shard(room, shard, now, &mut self.cx);
     }
 
-    /// A peer has members of `room`: from here on it gets the frames, and is told where it starts.
+    /// On the owner: subscribes a peer to `room`, and replies with the position at which its stream starts.
     pub(super) fn handle_interest(&mut self, from: NodeId, room: &RoomKey) {
         let number = room.slot();
         if self.defers(number, || Early::Interest(from, room.clone())) {
@@ -84,7 +88,7 @@ impl Slots {
         }
     }
 
-    /// Somebody on `ask.shard` reads `room`. Answered by `Answer::History`.
+    /// Reads the history of `room` for a client on `ask.shard`. The reply is `Answer::History`.
     pub fn handle_history(&mut self, room: &RoomKey, want: Want, ask: Ask, now_ms: u64) {
         let deadline = self.cx.timers.now().map(|now| now + self.cx.config.limits.patience);
         self.read_page(room, PendingPage { ask, want, deadline }, now_ms);
@@ -97,7 +101,7 @@ impl Slots {
         }
     }
 
-    /// Reads for another node, as the owner.
+    /// On the owner: reads history for another node.
     pub(super) fn read_for(&mut self, request: u64, room: RoomKey, range: Range) {
         self.open(room.slot());
         let Some(facts) = self.slots.book(room.slot()).map(|book| book.facts(&room)) else {
@@ -106,18 +110,18 @@ impl Slots {
         self.reader().dispatch(Reading::new(room, Asker::Peer(request), range, Some(facts)));
     }
 
-    /// The store's answer; `None` = it could not read.
+    /// Handles the store's reply to `Output::Read`; `None` if the read failed.
     pub fn handle_read(&mut self, read: u64, found: Option<Found>, now_ms: u64) {
         self.reader().handle_read(read, found, now_ms);
     }
 
-    /// Starts again what was being read when the slot changed hands.
+    /// Restarts a read after a failure or a change of owner.
     pub(super) fn read_again(&mut self, room: &RoomKey, asker: Asker, now: Instant, now_ms: u64) {
         match asker {
             Asker::Join(join) => self.join(room, join, now, now_ms),
             Asker::Page(page) => self.read_page(room, page, now_ms),
             Asker::Peer(request) => self.cx.outputs.respond(request, Reply::Unavailable.encode()),
-            // The new owner's answer to our interest finds out again what is missing.
+            // The new owner's reply to the subscription shows which frames are still missing.
             Asker::Stream => {}
         }
     }
@@ -149,7 +153,7 @@ impl Slots {
     }
 }
 
-/// Where retention by count ends, as far as the owner's memory knows.
+/// The offset before the room's newest `size` frames, or 0 if the owner's memory holds fewer.
 fn floor(owner: &Book, room: &RoomKey, size: u32) -> u64 {
     owner.rooms.get(room).map_or(0, |room| room.log.floor(size))
 }
@@ -164,26 +168,27 @@ pub(super) struct Reader<'a> {
 }
 
 impl Reader<'_> {
-    /// Answers from memory if it has everything, else starts reading.
+    /// Replies from memory if it holds the whole range, and otherwise starts a read.
     fn ask_room(&mut self, room: &RoomKey, asker: Asker, want: Want, now_ms: u64) {
         let range = want.range(self.cx.config.limits.open_to(want, room), now_ms);
         let mut facts = None;
         let owner_says = matches!(asker, Asker::Page(..)) && self.slots.reachable_owner(room.slot(), self.cx).is_some();
         if let Some((known, log)) = self.slots.known(room) {
-            // Who was acked elsewhere a moment ago must find his message: only the owner surely has it (`semantics.md` 2).
+            // Read your writes: a publisher that was just acked on another node must find its message, and only the
+            // owner is sure to have it.
             if !owner_says && let Some(found) = from_memory(log, range.within(known)) {
                 return self.finish(room, asker, known, found, now_ms);
             }
             facts = Some(known);
         }
         if matches!((self.slots.get(room.slot()), asker), (Some(Slot::Follower(_)), Asker::Page(..))) {
-            // The owner may be ahead of us, and its answer says where it ends.
+            // The owner may be ahead of this node, so use the room state from its reply.
             facts = None;
         }
         self.dispatch(Reading::new(room.clone(), asker, range, facts));
     }
 
-    /// Asks the owner for what a stream misses.
+    /// Requests the frames that a subscription has missed from the owner.
     fn fetch_missing(&mut self, read: u64, room: &RoomKey, range: Range) {
         self.dispatch_as(read, Reading::new(room.clone(), Asker::Stream, range, None));
     }
@@ -194,7 +199,7 @@ impl Reader<'_> {
         self.dispatch_as(read, reading);
     }
 
-    /// Asks the store (when the slot is ours) or the owner.
+    /// Sends a read to the store if this node owns the slot, and otherwise to the owner.
     fn dispatch_as(&mut self, read: u64, reading: Reading) {
         let room = reading.room.clone();
         let Range { after, upto, of, count, newest, size, oldest_ms } = reading.range;
@@ -230,7 +235,7 @@ impl Reader<'_> {
         reading.range.oldest_ms = reading.range.oldest_ms.max(kept_ms);
         found.expire(&reading.range);
         if let (true, true, Some(last)) = (found.more, found.frames.is_empty(), last) {
-            // All of it is too old: the page begins further on. Each step reads past `last`, so this ends.
+            // All these frames have expired, so read on. Each step reads past `last`, so this terminates.
             reading.range.after = last;
             return self.dispatch(reading);
         }
@@ -256,12 +261,12 @@ impl Reader<'_> {
             Asker::Join(join) => self.handle_join_found(reading, join, facts, found, now_ms),
             Asker::Page(..) => self.finish(&reading.room, reading.asker, facts, found, now_ms),
             Asker::Peer(request) => self.cx.outputs.respond(request, Reply::Found(facts, found).encode()),
-            // A stream is filled by its owner, never from a store.
+            // A subscription's gap is always filled by the owner, never from the local store.
             Asker::Stream => self.fail(&reading),
         }
     }
 
-    /// What a join read in a room of such facts, brought up to the present.
+    /// Completes a join: adds the frames that were committed during its read, and replies.
     fn handle_join_found(
         &mut self,
         mut reading: Reading,
@@ -271,18 +276,18 @@ impl Reader<'_> {
         now_ms: u64,
     ) {
         let Some(asked) = reading.facts.filter(|asked| asked.lineage == read.lineage) else {
-            // The owner began anew and our stream from it has not noticed yet.
+            // The owner started a new epoch that this node's subscription has not seen yet.
             return self.fail(&reading);
         };
         reading.found.more |= found.more;
         reading.found.frames.extend(found.frames);
         if let Some(followed) = self.slots.followed(&reading.room).filter(|followed| !followed.is_whole()) {
-            // The stream broke meanwhile: the join starts again when the owner has answered.
+            // The subscription broke during the read. The join restarts when the owner has replied.
             return followed.joins.push(join);
         }
         let Some((facts, log)) = self.slots.known(&reading.room) else { return self.fail(&reading) };
         if asked.lineage != facts.lineage {
-            // What was read belongs to a past that does not lead here.
+            // The epoch changed during the read, so read again.
             return self.ask_room(&reading.room, reading.asker, join.want, now_ms);
         }
         if facts.last > reading.range.upto {
@@ -295,7 +300,7 @@ impl Reader<'_> {
         self.finish(&reading.room, reading.asker, facts, reading.found, now_ms);
     }
 
-    /// Memory let go what came while we read: read that too.
+    /// Reads the frames that were committed during the last read and are already evicted from memory.
     fn read_on(&mut self, mut reading: Reading, facts: RoomFacts) {
         reading.attempts += 1;
         if reading.attempts > ATTEMPTS_MAX {
@@ -328,7 +333,7 @@ impl Reader<'_> {
         }
     }
 
-    /// A reading came to nothing.
+    /// Handles a failed read: schedules a retry, or replies with an error.
     pub(super) fn fail(&mut self, reading: &Reading) {
         if matches!(reading.asker, Asker::Stream) {
             return self.fill_again(&reading.room);
@@ -342,8 +347,8 @@ impl Reader<'_> {
         }
     }
 
-    /// A question that was to fill a stream came to nothing. A later one may have filled it, or may be about to: then the end of this
-    /// one must not stop what goes on.
+    /// Resubscribes after a failed read of missing frames. If a later read has filled the gap or is still running, the
+    /// subscription is left alone.
     fn fill_again(&mut self, room: &RoomKey) {
         let waits_for = match self.slots.followed(room).map(|followed| &followed.stream) {
             Some(Stream::Filling { read, .. }) => Some(*read),

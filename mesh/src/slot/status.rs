@@ -1,6 +1,7 @@
-//! Counts this node's slots by role: the figures by which operators judge whether a node may be lost.
+//! Counts this node's slots by role. Operators use these counts to decide whether the cluster can afford to lose a
+//! node.
 //!
-//! Invariant: every slot that is open or has frames on this node's disk is counted; any other slot has nothing to lose.
+//! Invariant: every slot that is open or has frames on this node's disk is counted. Any other slot has nothing to lose.
 
 use std::time::Duration;
 
@@ -20,22 +21,22 @@ mod replica_set;
 pub use drain::HandoverWatch;
 use replica_set::sole_term;
 
-/// How many nodes hold every frame before anybody sees it, where the cluster has as many.
+/// The number of nodes that hold each frame before it is delivered, if the cluster has that many.
 pub const COPIES: u8 = 2;
 
-/// Slots of one shard by this node's role in them; add up the shards.
+/// One shard's slots, counted by this node's role in them. Sum the shards for the node's total.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Census {
-    /// Slots this node orders.
+    /// Slots that this node owns.
     pub owned: u32,
     /// Slots whose history the loss of one node could damage: owned ones without two durable copies, copies whose owner is gone,
     /// and frames on this disk that no owner has.
     pub single_copy: u32,
-    /// Slots of which it holds a second copy that could take over.
+    /// Slots for which this node is an in-sync replica, ready to take over.
     pub replica_in_sync: u32,
-    /// And those whose copy is still being made.
+    /// Slots for which this node is a replica that is still backfilling.
     pub replica_syncing: u32,
-    /// Slots in which it only votes.
+    /// Slots for which this node is the witness, which only votes.
     pub witness: u32,
 }
 
@@ -120,11 +121,11 @@ impl Slots {
         u32::try_from(self.terms.iter().filter(is_unreplicated).count() + dormant.count()).unwrap_or(u32::MAX)
     }
 
-    /// What this node knows of the seats of a slot, and what it is in them.
+    /// The slot's term as this node knows it, and this node's role in it.
     pub fn seats(&self, number: u16) -> Seats {
         let led = self.slots.book(number).map(|book| book.term);
         let Some(seat) = self.terms.get(number) else {
-            // A node that has no others needs no votes.
+            // A standalone node has no term state, because it needs no votes.
             let term = led.map(|id| sole_term(id, self.cx.me()));
             return Seats { term, part: term.map_or(Part::None, |_| Part::Owner { copied: false }) };
         };
@@ -138,50 +139,52 @@ impl Slots {
         Seats { term: Some(seat.term), part }
     }
 
-    /// Namespaces that somebody is in, on any node, and whose slot this node orders; a change shows within sixteen seconds.
+    /// The number of namespaces that have a socket on any node and whose slot this node owns. The count lags by up to
+    /// sixteen seconds.
     pub fn namespaces(&self) -> usize {
         self.slots.books().map(|(_, book)| book.namespaces).sum()
     }
 
-    /// Rooms this shard asked other owners for.
+    /// The number of rooms that this shard subscribes to on other nodes.
     pub fn followed_rooms(&self) -> usize {
         self.slots.followers().map(|(_, follower)| follower.rooms().len()).sum()
     }
 
-    /// Slots that wait for space in a lane.
+    /// The number of slots that are waiting for lane capacity.
     pub fn waiting_for_lanes(&self) -> usize {
         self.cx.pace.waiting()
     }
 
-    /// When the oldest message was published that waits here for its second copy, Unix milliseconds. Costs as much as a
+    /// The publish time of the oldest message that is waiting for the replica's ack, in Unix milliseconds. As slow as a
     /// census.
     pub fn waits_since(&self) -> Option<u64> {
         let oldest = |(number, book): (u16, &Book)| {
             let acked = self.terms.lead(number).and_then(|lead| lead.acked).unwrap_or(0);
-            // What is published again, or comes from another lineage, has the time that it had there.
+            // Skip resent and merged frames, which may carry their original publish time.
             let mut frames = book.tail.iter().map(|tailed| &tailed.frame);
             frames.find(|frame| frame.n > acked && !frame.is_again()).map(|frame| frame.time_ms)
         };
         self.slots.books().filter_map(oldest).min()
     }
 
-    /// Messages of other nodes that were stamped here since the last call; repeats are not counted.
+    /// The number of messages from other nodes that this owner accepted since the last call, without duplicates.
     pub fn take_released_for_peers(&mut self) -> u64 {
         std::mem::take(&mut self.cx.stats.released_for_peers)
     }
 
-    /// Volatile messages that could not be sent to a node since the last call: no link, or nobody leads the slot.
+    /// The number of volatile messages that were dropped since the last call, because a link was down or the slot had
+    /// no owner.
     pub fn take_unreached(&mut self) -> u64 {
         std::mem::take(&mut self.cx.stats.unreached)
     }
 
-    /// How long slots stood still that this node handed over since the last call: from its last frame until it heard the next
-    /// owner as its replica, which shows what it stamps from then on.
+    /// The pause of each slot that this node handed over since the last call. A pause lasts from this node's last frame
+    /// until the successor contacts it as its replica, after which the successor can commit.
     pub fn take_freezes(&mut self) -> Vec<Duration> {
         std::mem::take(&mut self.cx.stats.freezes)
     }
 
-    /// What is new since the last call.
+    /// Returns the occupancy changes since the last call.
     pub fn take_news(&mut self) -> Vec<News> {
         self.occupancy.take_news()
     }

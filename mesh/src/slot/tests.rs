@@ -1,8 +1,8 @@
-//! The slot machine in a small world of nodes: FIFO wires that can break, a store per node, members that write down
-//! what they see.
+//! A small test cluster for the slot state machine: FIFO links that can break, a store per node, and members that
+//! record what they receive.
 //!
-//! Invariants checked by `World::check` after every story: a member sees rising `n` of one lineage, nothing twice, and
-//! nothing missing that it was not told of.
+//! `World::check` verifies that each member receives rising offsets without duplicates, and sees no change of epoch
+//! without a gap notice.
 
 use std::{
     collections::{BTreeMap, BTreeSet, VecDeque},
@@ -32,7 +32,7 @@ mod storm;
 mod volatile;
 mod votes;
 
-/// What a member of a room saw, in order.
+/// An event that a room member received.
 #[derive(Clone, Debug, PartialEq, Eq)]
 enum Seen {
     Live(Stamp, Bytes),
@@ -41,7 +41,7 @@ enum Seen {
 
 #[derive(Debug, Default)]
 struct Member {
-    /// Lineage and head of the join's answer, and the payloads that came with it.
+    /// The position in the join's reply, and the payloads of its history.
     fence: Option<(Stamp, Vec<Bytes>)>,
     seen: Vec<Seen>,
 }
@@ -54,11 +54,11 @@ struct Node {
     joining: BTreeMap<u64, RoomKey>,
     onlookers: presence::Onlookers,
     received_frames: usize,
-    /// Frames the store gives at most in one page, as if they were large.
+    /// The most frames that the store returns per page, to simulate large frames.
     page_max: usize,
-    /// So many frames to this node find the lane full.
+    /// The number of upcoming frames to this node that find the lane full.
     refuses: usize,
-    /// And so many messages about who is present.
+    /// The number of upcoming presence messages to this node that find the lane full.
     refuses_control: usize,
 }
 
@@ -70,7 +70,7 @@ struct World {
     now: Instant,
     now_ms: u64,
     tokens: u64,
-    /// What was published under which token.
+    /// The published texts, by request token.
     texts: BTreeMap<u64, String>,
 }
 
@@ -79,7 +79,7 @@ const START_MS: u64 = 1_000_000;
 impl World {
     #[expect(
         clippy::disallowed_methods,
-        reason = "an Instant can only come from the clock; it moves by hand from here"
+        reason = "an Instant can only come from the clock; the test advances it manually from here"
     )]
     fn of(nodes: u16, limits: &Limits) -> World {
         let now = Instant::now();
@@ -116,20 +116,20 @@ impl World {
         }
     }
 
-    /// One node's view alone.
+    /// Gives a view to one node only.
     fn view_of(&mut self, node: u16, members: &[u16]) {
         let ids: Vec<NodeId> = members.iter().map(|node| NodeId(*node)).collect();
         let (now, now_ms) = (self.now, self.now_ms);
         self.nodes[usize::from(node)].slots.handle_view(&view_of(&ids), now, now_ms);
     }
 
-    /// The node says that it goes; everybody hears it.
+    /// Marks the node as draining in every node's view.
     fn drain(&mut self, node: u16) {
         let all: Vec<u16> = (0..u16::try_from(self.nodes.len()).unwrap()).collect();
         self.drain_of(node, &all);
     }
 
-    /// The same where not all nodes are there.
+    /// Marks the node as draining in a cluster that consists of the nodes `all`.
     fn drain_of(&mut self, node: u16, all: &[u16]) {
         let ids: Vec<NodeId> = all.iter().copied().map(NodeId).collect();
         let mut view = view_of(&ids);
@@ -143,7 +143,7 @@ impl World {
         }
     }
 
-    /// What this node published and got a stamp for.
+    /// The texts that this node published and got an ack for.
     fn acked(&self, node: u16) -> Vec<String> {
         let answers = &self.nodes[usize::from(node)].answers;
         let acked = self.texts.iter().filter(|(token, _)| matches!(answers.get(token), Some(Answer::Published(Ok(_)))));
@@ -159,7 +159,7 @@ impl World {
         }
     }
 
-    /// Breaks a link: what is on the wire is lost.
+    /// Breaks a link and drops the frames in flight.
     fn cut(&mut self, a: u16, b: u16) {
         for (from, to) in [(a, b), (b, a)] {
             self.up.remove(&(from, to));
@@ -169,7 +169,7 @@ impl World {
         }
     }
 
-    /// The first of three nodes is cut off, and each side notices.
+    /// Partitions the first of three nodes from the others, and updates the views on both sides.
     fn cut_first_off(&mut self) {
         self.cut(0, 1);
         self.cut(0, 2);
@@ -178,7 +178,7 @@ impl World {
         }
     }
 
-    /// Three nodes find together again.
+    /// Ends the partition of the first node and waits for the merge.
     fn heal(&mut self) {
         for node in 0..3 {
             self.view_of(node, &[0, 1, 2]);
@@ -233,12 +233,12 @@ impl World {
     fn published(&mut self, node: u16, token: u64) -> Option<Result<Stamp, Refusal>> {
         match self.nodes[usize::from(node)].answers.remove(&token) {
             Some(Answer::Published(result)) => Some(result),
-            Some(other) => panic!("a publish was answered by {other:?}"),
+            Some(other) => panic!("unexpected reply to a publish: {other:?}"),
             None => None,
         }
     }
 
-    /// Lets time pass, in steps small enough for every timer.
+    /// Advances the clock, in steps small enough for every timer.
     fn pass(&mut self, time: Duration) {
         let end = self.now + time;
         while self.now < end {
@@ -254,7 +254,7 @@ impl World {
         }
     }
 
-    /// Performs outputs and moves frames until nothing moves any more.
+    /// Performs outputs and transfers frames until the cluster is idle.
     fn settle(&mut self) {
         loop {
             let mut moved = false;
@@ -271,7 +271,7 @@ impl World {
         }
     }
 
-    /// Moves one frame over a wire.
+    /// Transfers one frame over a link.
     fn carry(&mut self, (from, to): (u16, u16)) -> bool {
         let Some(frame) = self.wires.get_mut(&(from, to)).and_then(VecDeque::pop_front) else { return false };
         let (now, now_ms) = (self.now, self.now_ms);
@@ -326,22 +326,22 @@ impl World {
                 | Output::Read { .. }) => at.perform(output, self.now, self.now_ms),
             }
         }
-        // All lanes of a link are one wire here.
+        // All lanes of a link share one queue in these tests.
         let queued = |to: NodeId, _| self.wires.get(&(node, to.0)).into_iter().flatten().map(Bytes::len).sum();
         let slots = &mut self.nodes[usize::from(node)].slots;
         slots.look_at_lanes(queued, self.now, self.now_ms);
         moved || slots.has_output()
     }
 
-    /// The node that leads the room's slot.
+    /// The node that owns the room's slot.
     fn owner(&self, room: &RoomKey) -> usize {
         let leads = |node: &Node| matches!(node.slots.slots.get(room.slot()), Some(Slot::Owner(_)));
         let owners: Vec<usize> = (0..self.nodes.len()).filter(|node| leads(&self.nodes[*node])).collect();
-        assert!(owners.len() <= 1, "{owners:?} lead the slot of {room:?}");
+        assert!(owners.len() <= 1, "nodes {owners:?} all own the slot of {room:?}");
         owners.first().copied().unwrap_or_default()
     }
 
-    /// What a node has stored, in the order of `n`; of two with one number the later one.
+    /// A node's stored frames in offset order. Of two frames with the same offset, the later one counts.
     fn stored(&self, node: usize) -> Vec<Arc<Frame>> {
         let by_n: BTreeMap<u64, &Arc<Frame>> = self.nodes[node].store.iter().map(|frame| (frame.n, frame)).collect();
         by_n.into_values().cloned().collect()
@@ -420,11 +420,11 @@ impl Node {
                 self.answers.insert(ask.token, answer);
             }
             Output::Append { frame, bytes } => {
-                assert_eq!(Frame::decode(bytes).as_ref(), Ok(&*frame), "the store gets other bytes than the members");
+                assert_eq!(Frame::decode(bytes).as_ref(), Ok(&*frame), "the stored bytes differ from the delivered frame");
                 self.store.push(frame);
             }
             Output::Read { read, room, after, upto, count, newest, size } => {
-                // In the order of `n`, whatever came first; of two with one number the later one.
+                // Sort by offset, regardless of write order. Of two frames with the same offset, the later one counts.
                 let of_room = self.store.iter().filter(|frame| frame.room == room);
                 let by_n: BTreeMap<u64, &Arc<Frame>> = of_room.map(|frame| (frame.n, frame)).collect();
                 let older = by_n.len().saturating_sub(size as usize);
@@ -456,7 +456,7 @@ impl Member {
                 Seen::Gap(stamp) => last = *stamp,
                 Seen::Live(stamp, _) if stamp.n == 0 => {}
                 Seen::Live(stamp, payload) => {
-                    assert_eq!(stamp.lineage, last.lineage, "{room:?}: another lineage without notice at {payload:?}");
+                    assert_eq!(stamp.lineage, last.lineage, "{room:?}: the epoch changed without a gap notice at {payload:?}");
                     assert!(stamp.n > last.n, "{room:?}: {stamp:?} after {last:?} at {payload:?}");
                     last = *stamp;
                 }
@@ -465,7 +465,7 @@ impl Member {
     }
 }
 
-/// The view of a cluster of these nodes, each in its first life.
+/// The view of a cluster of these nodes, each in its first incarnation.
 fn view_of(ids: &[NodeId]) -> View {
     let member = |node: &NodeId| crate::Member {
         node: *node,

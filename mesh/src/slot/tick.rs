@@ -1,7 +1,8 @@
-//! Time: what waits is tried again or given up, what lingers ends, what is past retention is forgotten.
+//! Timers: retries or times out pending requests, ends unused subscriptions, and evicts expired data.
 //!
-//! Invariants: one deadline for all (`poll_timeout`), none is cancelled; a tick touches only slots where something waits,
-//! and one sixteenth of the others per second.
+//! Invariants:
+//! - All timers share one deadline (`poll_timeout`), and none is ever cancelled.
+//! - Retries visit only the slots with pending work. The sweep visits one sixteenth of the slots per second.
 
 use std::time::Instant;
 
@@ -13,18 +14,18 @@ use super::{
 };
 use crate::{NodeId, wire::message::Control};
 
-/// In every so many looks it is made sure that presence has the right owners: what is known of nodes may change by itself.
+/// Ticks between checks that each presence list has its slot's current owner, which can change through a timeout alone.
 const PRESENCE_TICKS: u32 = 5;
 
 impl Slots {
-    /// When `handle_timeout` wants to be called.
+    /// When `handle_timeout` must be called next.
     pub fn poll_timeout(&self) -> Option<Instant> {
         let retries = self.cx.timers.retries().filter_map(|number| self.slots.follower(number)?.retry_at());
         let others = [self.cx.timers.poll_timeout(), self.presence.poll_timeout(), self.cx.pace.poll_timeout()];
         retries.chain(others.into_iter().flatten()).min()
     }
 
-    /// Does what is due.
+    /// Runs the timers that are due.
     pub fn handle_timeout(&mut self, now: Instant, now_ms: u64) {
         self.tick(now, now_ms);
         let numbers: Vec<u16> = self.cx.timers.retries().collect();
@@ -39,7 +40,7 @@ impl Slots {
         }
     }
 
-    /// Looks at all seats.
+    /// Runs the periodic checks of all slots, if a tick is due.
     pub(super) fn tick(&mut self, now: Instant, now_ms: u64) {
         self.cx.timers.set_time(now, now_ms);
         if !self.cx.begin_tick(now) {
@@ -77,14 +78,14 @@ impl Slots {
         let transition = match seat.role {
             Role::Leads(_) => check_owner(number, terms, slots, now, cx),
             Role::Copies(_) => check_replica(number, terms, backfill, now, cx),
-            // Nobody else has these frames.
+            // No other node has these frames.
             Role::Watches(Some(_)) if terms.is_ownerless(number, cx) => Transition::NewLineage,
             Role::Watches(Some(_)) => Transition::Stay,
             Role::Watches(None) => {
                 let owner = seat.term.triple.owner;
                 let gone = cx.liveness.is_gone(owner);
                 if let Some(other) = terms.rival(number).filter(|_| gone) {
-                    // Whoever was to bring its frames there will not.
+                    // The owner died before it could merge its frames, so enter the competing epoch now.
                     terms.hear(number, other.triple.owner, other, slots, now, cx)
                 } else {
                     if gone && terms.is_ownerless(number, cx) {
@@ -98,7 +99,7 @@ impl Slots {
         self.apply(number, transition, now, now_ms);
     }
 
-    /// Advertises the dormant slots, and opens those that are this node's to open.
+    /// Advertises the dormant slots, and opens those for which this node is the chosen opener.
     fn tend_dormant(&mut self, now: Instant, now_ms: u64) {
         let peers = self.cx.current_peers();
         for number in self.cold_start.begin_tick() {
@@ -122,20 +123,23 @@ impl Slots {
         }
     }
 
-    /// Peers that lost frames are told in the lane that was full, until one telling gets through.
+    /// Sends a resync request in each lane that dropped frames. If that send fails too, it is repeated at the next
+    /// sweep.
     fn tell_resync(&mut self) {
         let (shard, of) = (self.cx.config.shard, self.cx.config.shards);
         for (node, lane) in self.cx.pace.take_overflows() {
             self.cx.send(node, u16::from(lane), Control::Resync { shard, of, lane }.encode());
             self.cx.send_store_state(node, u16::from(lane));
-            // A new term may have been among what was lost, and then it follows somebody who leads no more.
+            // A new term may have been among the dropped frames, which would leave the peer subscribed to a former
+            // owner.
             self.terms.say_terms(node, |number| lane_of(number) == lane, &mut self.cx);
             self.cold_start.advertise(node, |number| lane_of(number) == lane, &mut self.cx);
         }
     }
 
-    /// Ends a turn, after its frames were given to the lanes: `queued` tells the bytes that wait in one, 0 where there is no link.
-    /// Slots that waited for space go on, so there may be outputs afterwards.
+    /// Updates the lane backlogs. Call this at the end of a turn, after its frames were queued. `queued` returns the
+    /// bytes waiting in a lane, or 0 if there is no link. Slots that were waiting for capacity continue, so there may
+    /// be new outputs.
     pub fn look_at_lanes(&mut self, queued: impl Fn(NodeId, u8) -> usize, now: Instant, now_ms: u64) {
         for (number, served) in self.cx.pace.begin_round(queued, now) {
             let outputs = self.cx.outputs.len();

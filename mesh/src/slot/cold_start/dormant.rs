@@ -1,10 +1,13 @@
-//! Dormant slots: those that have history or saved state on some node and no owner, as after a stop of the whole cluster.
+//! Dormant slots: those that have history or saved state on some node and no owner, as after a stop of the whole
+//! cluster.
 //!
-//! Every node advertises what it holds of such a slot, and all nodes pick the same one to open it. The lineage continues if
-//! the last owner and its replica both shut down gracefully, and their saved terms show that no other node can have committed a
-//! frame since: any later owner would have needed one of the two. Otherwise the node with the best log starts a new lineage.
+//! Every node advertises what it holds of such a slot, and all nodes pick the same one to open it. The epoch continues
+//! if the last owner and its replica both shut down gracefully, and their saved terms show that no other node can have
+//! committed a frame since: any later owner would have needed one of the two. Otherwise the node with the best log
+//! starts a new epoch.
 //!
-//! Invariant: advertisements expire unless they are repeated, so a lost or outdated one delays a slot and never blocks it.
+//! Invariant: advertisements expire unless they are repeated, so a lost or outdated one delays a slot and never blocks
+//! it.
 
 use std::{cmp::Reverse, collections::BTreeMap};
 
@@ -19,12 +22,12 @@ use crate::{
 /// Ticks after which an advertisement expires.
 const EXPIRY_TICKS: u32 = 60;
 
-/// Evidence that a lineage can continue.
+/// Evidence that a dormant slot can continue its epoch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Proof {
     /// The node that resumes the slot.
     pub(crate) node: NodeId,
-    /// The term that it saved.
+    /// The term that the resuming node saved.
     pub(crate) term: Term,
     /// No term with a higher number exists.
     pub(crate) highest: u32,
@@ -34,7 +37,7 @@ pub(crate) struct Proof {
 struct Entry {
     /// Ticks since the slot became dormant here.
     age: u32,
-    /// By node, this one included, each with the age at which it was received.
+    /// Each node's advertisement, including this node's, with the slot's `age` when it was received.
     holdings: BTreeMap<NodeId, (Holding, u32)>,
 }
 
@@ -66,12 +69,12 @@ impl Dormant {
         entry.holdings.insert(node, (holding, entry.age)).is_none_or(|(before, _)| before != holding)
     }
 
-    /// The slot has an owner.
+    /// Removes a slot that now has an owner.
     pub(crate) fn remove(&mut self, slot: u16) {
         self.0.remove(&slot);
     }
 
-    /// The link to a node is down.
+    /// Drops the advertisements of a node whose link is down.
     pub(super) fn forget_node(&mut self, node: NodeId) {
         for entry in self.0.values_mut() {
             entry.holdings.remove(&node);
@@ -94,7 +97,8 @@ impl Dormant {
 
     /// The node that is to open the slot; `None` if no node has anything to continue from.
     pub(crate) fn opener(&self, slot: u16) -> Option<NodeId> {
-        // A log without holes comes first: what other disks add to it is appended, which keeps the order only if it is newer.
+        // Prefer a log without holes: frames from other disks are appended to it, which preserves the order only if
+        // they are newer.
         let best = || {
             let stored = self.holdings(slot).filter(|(_, holding)| holding.last > 0);
             stored.max_by_key(|(node, holding)| (holding.complete, holding.last, Reverse(*node))).map(|(node, _)| node)
@@ -130,7 +134,8 @@ impl Dormant {
         self.stopped(slot).map(|stopped| stopped.term).max_by_key(|term| term.id.number)
     }
 
-    /// What that very process saved, if it was still in the lineage of `term` and had not asked a witness to take over.
+    /// The state that this incarnation saved, if it was still in the epoch of `term` and had not requested a takeover
+    /// by the witness.
     fn saved_by(&self, slot: u16, life: Life, term: &Term) -> Option<Stopped> {
         let stopped = self.holding(slot, life.node)?.stopped?;
         (stopped.generation == life.generation && stopped.term.id.lineage == term.id.lineage && !stopped.deserted)
@@ -150,7 +155,8 @@ impl Dormant {
     }
 }
 
-/// Whether `next` directly follows the term that an owner saved and has the same owner, who then never committed anything in it.
+/// Whether `next` directly follows the term that an owner saved and has the same owner, which then never committed
+/// anything in it.
 fn renews(next: &Term, owner: &Stopped) -> bool {
     let was_owner = owner.resumable && owner.term.triple.owner.generation == owner.generation;
     was_owner && next.parent == owner.term.id && next.triple.owner == owner.term.triple.owner

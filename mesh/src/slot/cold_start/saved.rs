@@ -1,13 +1,13 @@
-//! What a cluster node saves of a slot at a graceful shutdown, and its bytes.
+//! The slot state that a cluster node saves at a graceful shutdown, and its encoding.
 //!
 //! ```text
-//! 0 u64 | version u8 | len u16, `Stopped` | the rest only with a book:
+//! 0 u64 | version u8 | len u16, `Stopped` | the rest only with a slot log:
 //! saved at, Unix ms u64 | committed offset u64 | len u32, rooms page | (len u32, uncommitted frame)*
 //! ```
 //!
-//! The leading zero sets it apart from a [`Resume`], which begins with a lineage.
+//! The leading zero sets it apart from a [`Resume`], which begins with an epoch id.
 //!
-//! Invariant: decoding is total; bytes that it cannot read prove nothing, so the slot starts a new lineage.
+//! Invariant: decoding never panics. Unreadable bytes prove nothing, so the slot starts a new epoch.
 
 use std::{
     sync::Arc,
@@ -30,24 +30,25 @@ use crate::{
     },
 };
 
-/// How every saved slot begins.
+/// The prefix of every saved slot: the leading zero and the version.
 const HEAD: [u8; 9] = [0, 0, 0, 0, 0, 0, 0, 0, 1];
 
 /// The state of one slot at a graceful shutdown.
 #[derive(Clone, Debug)]
 pub(crate) struct Saved {
     pub(crate) stopped: Stopped,
-    /// Encoded, and empty if the node had no complete book. Only the node that opens the slot decodes it.
+    /// The encoded slot log; empty if the node had no complete one. Only the node that opens the slot decodes it.
     book: Bytes,
 }
 
 impl Saved {
-    /// The state of a node that holds no book of the slot.
+    /// The state of a node that holds no log of the slot.
     fn without_book(stopped: Stopped) -> Saved {
         Saved { stopped, book: Bytes::new() }
     }
 
-    /// The state with a book. Uncommitted frames are saved up to offset `upto`: another owner may have committed them.
+    /// The state with a slot log. Uncommitted frames are saved up to offset `upto`, because another owner may have
+    /// committed them.
     pub(crate) fn new(stopped: Stopped, book: &Book, upto: u64, now_ms: u64) -> Saved {
         let page = RoomsPage::summary(book).encode();
         let mut out = BytesMut::new();
@@ -73,7 +74,7 @@ impl Saved {
         Some(Saved { stopped: Stopped::decode(stopped).ok()?, book: bytes.slice_ref(book) })
     }
 
-    /// The saved book, if there is a readable one.
+    /// The saved slot log, if there is a readable one.
     pub(crate) fn book(&self, limits: &Limits, now: Instant, now_ms: u64) -> Option<Book> {
         let Parts { saved_ms, shown, mut page, tail: mut bytes } = self.parts()?;
         if Duration::from_millis(now_ms.saturating_sub(saved_ms)) > ID_WINDOW {
@@ -88,7 +89,7 @@ impl Saved {
         Some(book)
     }
 
-    /// The saved book in the form of a node without a mesh, which cannot hold uncommitted frames.
+    /// The saved log in the format of a standalone node, which cannot hold uncommitted frames.
     pub(crate) fn to_resume(&self) -> Option<Resume> {
         let Parts { shown, page, .. } = self.parts().filter(|parts| parts.tail.is_empty())?;
         Some(page.into_resume(self.stopped.term.id.lineage, shown))
@@ -103,7 +104,7 @@ impl Saved {
     }
 }
 
-/// The fields of a saved book.
+/// The fields of a saved slot log.
 struct Parts {
     saved_ms: u64,
     shown: u64,
@@ -128,7 +129,7 @@ pub(super) fn decode_saved(number: u16, bytes: &Bytes, cx: &Context) -> Option<S
         };
         return Some(Saved::new(stopped, &book, 0, cx.config.started_ms));
     };
-    // A book describes the frames on disk, and is useless without them.
+    // The saved log describes the frames on disk, and is useless without them.
     let intact = cx.disk.complete_log(number) == Some(saved.stopped.term.id.lineage);
     let is_own = saved.stopped.term.triple.has(Life { node: cx.config.node, generation: saved.stopped.generation });
     let resumable = saved.stopped.resumable && intact && is_own;

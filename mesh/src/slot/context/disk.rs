@@ -1,10 +1,11 @@
-//! What this node's store holds of each slot. Every write to the store passes through here.
+//! Tracks what this node's store holds of each slot. Every write to the store passes through here.
 //!
-//! The *log of a lineage* is what its first owner had on disk, followed by every frame committed in that lineage. A durable
-//! marker per slot names the log that the disk holds and how far it has no holes, so a restarted node fetches only the rest.
+//! The *log of an epoch* (`lineage`) is what its first owner had on disk, followed by every frame committed in that
+//! epoch. A durable marker per slot names the log that the disk holds and how far it has no holes, so a restarted node
+//! fetches only the rest.
 //!
-//! Invariant: a marker that reports a hole precedes the appends behind that hole, and a marker that reports none follows the
-//! appends that closed it. A crash loses only a suffix of the writes, so the marker that survives is true.
+//! Invariant: a marker that reports a hole precedes the appends after that hole, and a marker that reports none follows
+//! the appends that closed it. A crash loses only a suffix of the writes, so the marker that survives is true.
 
 use std::{collections::BTreeMap, sync::Arc};
 
@@ -88,7 +89,7 @@ impl Disk {
         self.holds(slot) && self.entry(slot).content != Content::Unlisted
     }
 
-    /// The lineage whose log the store holds without holes.
+    /// The epoch whose log the store holds without holes.
     pub(crate) fn complete_log(&self, slot: u16) -> Option<u64> {
         match self.entry(slot).content {
             Content::Log { lineage, hole: None } => Some(lineage),
@@ -109,8 +110,8 @@ impl Disk {
         }
     }
 
-    /// Assigns the stored frames to the log of `lineage` if that log, which has the `known` frames of earlier lineages, contains
-    /// them all. Returns whether they belong to that log now.
+    /// Assigns the stored frames to the log of `lineage` if that log, which has the `known` frames of earlier epochs,
+    /// contains them all. Returns whether they belong to that log now.
     pub(crate) fn adopt(&mut self, slot: u16, lineage: u64, known: &Known, outputs: &mut Outputs) -> bool {
         let Entry { content: Content::Log { lineage: stored, hole }, last, .. } = self.entry(slot) else {
             return false;
@@ -163,12 +164,12 @@ impl Disk {
         }
     }
 
-    /// Offsets up to `n` were used in the slot: a new lineage here counts on from there.
+    /// Records that offsets up to `n` were used in the slot, so that a new epoch here continues after them.
     pub(crate) fn note_head(&mut self, slot: u16, n: u64) {
         self.update(slot, |entry| entry.head = entry.head.max(n));
     }
 
-    /// A book of nothing that goes on behind all that the store ever held.
+    /// An empty log that continues after the highest offset that the store has ever held.
     pub(crate) fn blank(&self, number: u16, id: TermId) -> Book {
         let last = self.last(number);
         let head = self.entry(number).head.max(last);

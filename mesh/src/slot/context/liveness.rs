@@ -1,7 +1,9 @@
-//! Who lives: what links, views and silence say of the other nodes.
+//! Failure detection: decides from links, cluster views and heartbeats which incarnations of other nodes are alive.
 //!
-//! Invariants: a life that a later one of the same node has followed is over for good; silence is judged by this node's own
-//! timers, and not at all right after they were late themselves (`mesh.md` 3 (a): a sick observer doubts itself first).
+//! Invariants:
+//! - An incarnation is dead for good once a later one of the same node is known.
+//! - A peer's silence is measured with this node's timers, and is reset if those timers were late: a node that was
+//!   paused must not blame its peers.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -11,9 +13,9 @@ use std::{
 
 use crate::{LANES, MemberState, NodeId, Table, View, wire::triple::Life};
 
-/// Who was heard this lately may get a seat.
+/// A peer counts as reachable, and may join a replica set, for this long after its last message.
 pub(crate) const HEARD: Duration = Duration::from_millis(700);
-/// How long slots that nobody is known to lead wait for nodes that may know better (`semantics.md` 3, cold start).
+/// How long ownerless slots wait for peers that have not sent their terms yet.
 const COLD: Duration = Duration::from_secs(5);
 
 /// Cluster membership, links and failure detection, as one shard sees them.
@@ -22,21 +24,21 @@ pub(crate) struct Liveness {
     me: Life,
     /// The ring of the latest view; `None` on a node without a mesh.
     table: Option<Arc<Table>>,
-    /// The process at the other end of each link.
+    /// The generation of each linked peer.
     links: BTreeMap<NodeId, u64>,
-    /// Those that own slots, and those that go: their generations.
+    /// The generations of the cluster members that can own slots, and of those that are leaving.
     members: BTreeMap<NodeId, u64>,
     leaving: BTreeMap<NodeId, u64>,
-    /// When each peer was heard last.
+    /// When data last arrived from each peer.
     heard: BTreeMap<NodeId, Instant>,
-    /// Bytes received from each peer at the last look.
+    /// The total bytes received from each peer, as of the last check.
     received: BTreeMap<NodeId, u64>,
-    /// Which shards of each peer have told their terms in which lanes, and how many shards it has.
+    /// Per peer: the (shard, lane) pairs for which it has sent all its terms, and its shard count.
     told: BTreeMap<NodeId, (BTreeSet<(u8, u8)>, u8)>,
-    /// Everybody that could know of a slot's term has said so, or had its time.
+    /// Every node that could know a slot's term has sent its terms, or the wait for them has timed out.
     settled: bool,
     unsettled_since: Option<Instant>,
-    /// When the first view came, and whether that was a moment ago.
+    /// When the first cluster view arrived, and whether the cold-start wait that began then is still running.
     viewed_at: Option<Instant>,
     young: bool,
     /// How long the node counts as just started after its first view.
@@ -62,7 +64,7 @@ impl Liveness {
         }
     }
 
-    /// Takes over who is in the cluster.
+    /// Updates the cluster membership from a view.
     pub(crate) fn note_view(&mut self, view: &View, now: Instant) {
         self.table = Some(view.table.clone());
         self.members = view.members.iter().map(|member| (member.node, member.generation)).collect();
@@ -86,7 +88,7 @@ impl Liveness {
         self.told.remove(&node);
     }
 
-    /// Something came from that node.
+    /// Records that a message arrived from `node`.
     pub(crate) fn note_heard(&mut self, node: NodeId, now: Instant) {
         self.heard.insert(node, now);
     }
@@ -106,7 +108,7 @@ impl Liveness {
         self.heard.values_mut().for_each(|heard| *heard = now);
     }
 
-    /// A peer has said all that one of its shards knows, in that lane.
+    /// Handles a peer's end marker: one of its shards has sent all its terms in that lane.
     pub(crate) fn handle_told(&mut self, from: NodeId, (shard, of): (u8, u8), lane: u8, now: Instant) {
         let (told, shards) = self.told.entry(from).or_default();
         *shards = of;
@@ -114,7 +116,7 @@ impl Liveness {
         self.look_settled(now);
     }
 
-    /// Whether everybody that lives has said which slots are led, or had long enough to.
+    /// Updates whether every live peer has sent its terms, or the wait for them has timed out.
     pub(super) fn look_settled(&mut self, now: Instant) {
         let me = self.me.node;
         let since = *self.viewed_at.get_or_insert(now);
@@ -122,7 +124,7 @@ impl Liveness {
         let others: Vec<NodeId> =
             self.members.keys().chain(self.leaving.keys()).copied().filter(|node| *node != me).collect();
         let told = others.iter().all(|node| self.has_told(*node));
-        // Who is reached and is in no view yet would begin what this node begins.
+        // A linked node that is not in the view yet could open the same slots as this node.
         let strangers = self.young && self.links.keys().any(|node| !others.contains(node));
         if told && !strangers && (!others.is_empty() || !self.young) {
             self.unsettled_since = None;
@@ -171,27 +173,27 @@ impl Liveness {
         self.heard.get(&node).is_some_and(|at| *at + HEARD > now)
     }
 
-    /// The generation of the node's process that is known now; `None` = it is not in the cluster.
+    /// The node's current generation; `None` if the node is not in the cluster.
     pub(crate) fn generation(&self, node: NodeId) -> Option<u64> {
         let linked = self.links.get(&node);
         linked.or_else(|| self.members.get(&node)).or_else(|| self.leaving.get(&node)).copied()
     }
 
-    /// This life is over, or the cluster says so.
+    /// Whether the incarnation is dead: its node has restarted or is no longer in the cluster.
     pub(crate) fn is_gone(&self, life: Life) -> bool {
         if life.node == self.me.node {
             return life.generation != self.me.generation;
         }
-        // Who has just started may not know everybody yet.
+        // A node that has just started may not know all its peers yet.
         self.generation(life.node).map_or(!self.young, |known| known > life.generation)
     }
 
-    /// Nothing was heard of it for so long, or it is gone.
+    /// Whether the incarnation is dead or has sent nothing for the duration `long`.
     pub(crate) fn is_silent(&self, life: Life, long: Duration, now: Instant) -> bool {
         self.is_gone(life) || self.heard.get(&life.node).is_none_or(|at| *at + long <= now)
     }
 
-    /// Those who may hold a seat of the slot beside us: first as the ring has them.
+    /// The reachable members that may join the slot's replica set, with the ring's choices first.
     pub(crate) fn candidates(&self, number: u16, now: Instant) -> Vec<Life> {
         let ring = self.table.iter().flat_map(|table| table.triple(number)).flatten();
         let mut nodes: Vec<NodeId> = Vec::new();

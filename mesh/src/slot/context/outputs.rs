@@ -116,7 +116,8 @@ impl Outputs {
         self.due.iter().any(|slots| !slots.is_empty())
     }
 
-    /// Gives a frame to the members on those shards, or tells them that it is behind them.
+    /// Delivers a frame to the members on `shards`. For a frame that they may have received in another epoch, queues a
+    /// gap notice instead.
     pub(crate) fn deliver(&mut self, shards: Shards, frame: &Arc<Frame>) {
         if frame.is_past() {
             self.gaps.insert(frame.room.clone(), (shards, Stamp { lineage: frame.lineage, n: frame.n }));
@@ -138,9 +139,9 @@ impl Outputs {
         }
     }
 
-    /// The notice for this room waits no longer: something comes after it.
+    /// Sends the room's pending gap notice, which must precede the next event.
     pub(crate) fn tell_gap(&mut self, room: &RoomKey) {
-        // Nearly always there is none.
+        // Fast path: there is almost never a pending notice.
         if !self.gaps.is_empty()
             && let Some((shards, stamp)) = self.gaps.remove(room)
         {
@@ -148,15 +149,15 @@ impl Outputs {
         }
     }
 
-    /// Nor does any other.
+    /// Sends all pending gap notices.
     pub(super) fn tell_gaps(&mut self) {
         for (room, (shards, stamp)) in std::mem::take(&mut self.gaps) {
             self.gap_at(&room, shards, stamp);
         }
     }
 
-    /// Tells the members of `room` on this node that continuity was lost. The room of a whole namespace (it has no name)
-    /// carries only volatile frames: it has no continuity to lose.
+    /// Notifies the local members of `room` of a gap. A namespace-wide room (with an empty name) carries only volatile
+    /// frames, so it never has a gap.
     pub(crate) fn gap(&mut self, book: &Book, room: &RoomKey) {
         let facts = book.facts(room);
         let shards = book.rooms.get(room).map(|room| room.shards).unwrap_or_default();

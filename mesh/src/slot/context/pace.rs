@@ -1,11 +1,15 @@
-//! Pace: a slot gives a lane no more than the lane carries away, and a hot slot leaves space for quiet ones (`mesh.md` 3 i, j).
+//! Backpressure from lanes: a slot sends no faster than its lane drains, and a busy slot leaves capacity for quiet
+//! ones.
 //!
-//! What does not fit waits where it is anyway and has a bound: stamped frames in the owner's tail, publishes at their origin. So their
-//! publishers are answered later, or `overloaded`, where a full lane would lose frames of every room in it.
+//! Frames that do not fit stay in queues that are already bounded: the owner's tail, or the origin's pending publishes.
+//! Their publishers get a later reply, or `overloaded`. Without this, a full lane would drop frames of every room that
+//! shares it.
 //!
-//! Invariants: waiting changes when something is sent, never what or in which order within a slot; slots that wait take turns;
-//! one node stops no room for the others: a lane that stays long for [`PATIENCE`] is not waited for, nor any beyond [`AGE_MAX_MS`].
-//! Then it overflows, and that node fetches what it missed.
+//! Invariants:
+//! - Waiting changes when a frame is sent, never which frames are sent or their order within a slot.
+//! - Waiting slots take turns.
+//! - One slow node cannot stall a room. A slot stops waiting for a lane that has been congested for [`PATIENCE`], and
+//!   no frame waits longer than [`AGE_MAX_MS`]. The lane then overflows, and the slow node fetches what it missed.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -14,47 +18,51 @@ use std::{
 
 use crate::{LANE_SOFT_BYTES, LANE_SPARE_BYTES, LANES, NodeId, slot::log::Book};
 
-/// A slot is hot while more than this of it waits.
+/// A slot is hot while more than this many of its bytes are waiting.
 const HOT_BYTES: usize = 64 * 1024;
-/// A lane that holds this much is long: it takes nothing of a hot slot, and still has space to spare for what is volatile.
+/// A lane with this backlog is congested. It takes no frames of hot slots, and still has spare capacity for volatile
+/// messages.
 const LONG_BYTES: usize = LANE_SPARE_BYTES / 2;
-/// And from here on nothing of any slot. The other half is for the last frame taken and for what never waits: answers, presence.
+/// A lane with this backlog takes no frames of any slot. The other half is reserved for the last accepted frame and for
+/// messages that never wait: replies and presence.
 const MOST_BYTES: usize = LANE_SOFT_BYTES / 2;
-/// How long a lane may be long without a break.
+/// How long a lane may be continuously congested before slots stop waiting for it.
 const PATIENCE: Duration = Duration::from_secs(1);
-/// A frame of this age waits for no lane: a node that trickles must not keep a room until its publishers give up (`Limits::patience`).
+/// A frame of this age no longer waits for a lane. A slow node must not delay a room until its publishers time out
+/// (`Limits::patience`).
 const AGE_MAX_MS: u64 = 3_000;
-/// How soon lanes are looked at again while a slot waits.
+/// How often the lanes are polled while a slot is waiting.
 const LOOK: Duration = Duration::from_millis(1);
 
-/// What is known of the lanes, and who waits for them.
+/// The backlog of each lane, and the slots that wait for capacity.
 #[derive(Debug, Default)]
 pub(crate) struct Pace {
     /// Lanes that are not known to be empty.
     lanes: BTreeMap<(NodeId, u8), Backlog>,
-    /// Slots that wait, each with the last look at which it got something out.
+    /// The waiting slots, each with the number of the last poll at which it could send.
     waiting: BTreeMap<u16, u64>,
     looks: u64,
     look_at: Option<Instant>,
-    /// Peers that must be told that frames for them were dropped, and in which lane.
+    /// Lanes that dropped frames. Their peers must be notified so that they subscribe again.
     resync: BTreeSet<(NodeId, u8)>,
 }
 
 #[derive(Debug, Default)]
 struct Backlog {
-    /// What it held at the last look, of all shards, and what this one gave it since.
+    /// The bytes queued by all shards at the last poll, plus those that this shard has sent since.
     bytes: usize,
     long_since: Option<Instant>,
     given_up: bool,
 }
 
 impl Pace {
-    /// The lane was given so many bytes.
+    /// Adds sent bytes to a lane's backlog.
     pub(crate) fn note(&mut self, node: NodeId, lane: u8, bytes: usize) {
         self.lanes.entry((node, lane)).or_default().bytes += bytes;
     }
 
-    /// Bytes that the lane to `node` takes of a slot of which `waiting` bytes wait. A frame fits if that is any.
+    /// The bytes that the lane to `node` accepts from a slot that has `waiting` bytes queued. A frame of any size fits
+    /// unless this is 0.
     pub(crate) fn space(&self, node: NodeId, slot: u16, waiting: usize) -> usize {
         let most = if waiting > HOT_BYTES { LONG_BYTES } else { MOST_BYTES };
         match self.lanes.get(&(node, lane_of(slot))) {
@@ -69,17 +77,18 @@ impl Pace {
         self.lanes.get(&(node, lane_of(slot))).is_none_or(|backlog| backlog.bytes < MOST_BYTES)
     }
 
-    /// Something of the slot found no space.
+    /// Registers a slot as waiting for lane capacity.
     pub(crate) fn wait(&mut self, slot: u16) {
         self.waiting.entry(slot).or_insert(self.looks);
     }
 
-    /// When a turn has to end with another look.
+    /// When the lanes must be polled again.
     pub(crate) fn poll_timeout(&self) -> Option<Instant> {
         self.look_at
     }
 
-    /// Whether the first frame of the tail is one up to `upto`, and every node that wants it has space for it or had its time.
+    /// Whether the first frame of the tail may be committed: its offset is at most `upto`, and every subscriber's lane
+    /// has capacity or the wait has timed out.
     pub(crate) fn may_show(&mut self, number: u16, book: &Book, upto: u64, now_ms: u64) -> bool {
         let Some(next) = book.tail.front().filter(|next| next.frame.n <= upto) else { return false };
         let mut nodes = book.rooms.get(&next.frame.room).into_iter().flat_map(|room| &room.nodes);
@@ -136,7 +145,7 @@ impl Pace {
     }
 }
 
-/// The lane of a slot's frames.
+/// The lane that carries a slot's frames.
 pub(crate) fn lane_of(slot: u16) -> u8 {
     u8::try_from(slot % u16::from(LANES)).unwrap_or(0)
 }

@@ -7,17 +7,17 @@ use std::collections::HashMap;
 use super::outputs::Outputs;
 use crate::slot::Output;
 
-/// Frames of one merge have names of their own up to two to this.
+/// The low bits of `oseq` that number the frames within one merge.
 const MERGE_BITS: u32 = 32;
 
-/// What a scan of the store is for.
+/// The purpose of a store scan, which determines where its result goes.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Scanner {
-    /// A replica's request for a slot, by the driver's id for it.
+    /// Serves a replica's backfill request: the driver's id for the request, and the slot.
     Peer(u64, u16),
-    /// This node sends its frames of the slot to the owner of another lineage.
+    /// This node sends its frames of the slot to the owner of another epoch.
     Merge(u16),
-    /// This node starts a lineage and must recognize the publishes that it already has.
+    /// This node starts an epoch and must recognize the publishes that it already has.
     Recall(u16),
 }
 
@@ -26,7 +26,7 @@ pub(crate) enum Scanner {
 pub(crate) struct Scans {
     /// By the id of their `Output::Scan`.
     running: HashMap<u64, Scanner>,
-    /// How often this life brought frames from one lineage to another.
+    /// The number of merges that this process has started.
     merges: u64,
 }
 
@@ -47,7 +47,7 @@ impl Scans {
         self.running.len()
     }
 
-    /// Names for what is brought next that nothing had before. What is being read for an earlier merge is of no use any more.
+    /// Allocates an unused range of `oseq` for a new merge, and cancels the slot's scans for earlier merges.
     pub(crate) fn merge_base(&mut self, number: u16) -> u64 {
         self.running.retain(|_, scanner| !matches!(scanner, Scanner::Merge(slot) if *slot == number));
         self.merges += 1;

@@ -7,7 +7,7 @@ use std::time::Duration;
 pub(crate) struct Stats {
     /// Publishes of other nodes that were accepted here.
     pub(crate) released_for_peers: u64,
-    /// Volatile messages that had no way to a node.
+    /// The number of volatile messages dropped for lack of a link or an owner.
     pub(crate) unreached: u64,
     /// How long each slot that this node handed over could not commit.
     pub(crate) freezes: Vec<Duration>,
@@ -23,7 +23,7 @@ pub(crate) struct Progress {
 }
 
 impl Progress {
-    /// This node served, stored or transferred a part of a slot's history.
+    /// Records that this node served, stored or transferred a part of a slot's history.
     pub(crate) fn advance(&mut self) {
         self.steps += 1;
         self.unreported = true;

@@ -7,23 +7,23 @@ use std::{
     time::{Duration, Instant},
 };
 
-/// How often the seats are looked at.
+/// The interval between checks of the slots' terms.
 const TICK: Duration = Duration::from_millis(100);
-/// How often this node says that it lives.
+/// The heartbeat interval.
 const BEAT: Duration = Duration::from_millis(250);
-/// Timers that come later than this say that this node slept.
+/// A longer interval between two ticks means that this node was paused.
 const LATE: Duration = Duration::from_millis(500);
-/// How soon what waits in a slot is looked at again.
+/// The interval between retries for a slot with pending work.
 pub(crate) const RETRY: Duration = Duration::from_millis(250);
 /// How often a share of the slots is swept.
 const SWEEP: Duration = Duration::from_secs(1);
-/// Shares of the slots; all are swept once in so many seconds.
+/// The number of shares into which the slots are divided. Each slot is swept once in this many seconds.
 const SWEEP_TURNS: u16 = 16;
 
 /// The periodic deadlines of one shard.
 #[derive(Debug, Default)]
 pub(crate) struct Timers {
-    /// The time at the last look at the seats.
+    /// The time of the last tick or view change.
     now: Option<Instant>,
     now_ms: u64,
     ticked: Option<Instant>,
@@ -31,7 +31,7 @@ pub(crate) struct Timers {
     beat_at: Option<Instant>,
     sweep_at: Option<Instant>,
     sweep_turn: u16,
-    /// Slots where something waits for an owner or a linger ends.
+    /// Slots that need the retry timer: a request waits for the owner, or an unused subscription will expire.
     attention: BTreeSet<u16>,
 }
 
@@ -124,7 +124,7 @@ impl Timers {
         self.attention.remove(&slot);
     }
 
-    /// Makes sure the next sweep comes.
+    /// Schedules a sweep unless one is already scheduled.
     pub(crate) fn sweep_soon(&mut self, now: Instant) {
         self.sweep_at.get_or_insert(now + RETRY);
     }

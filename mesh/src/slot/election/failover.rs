@@ -1,6 +1,7 @@
-//! Failure detection and failover: what a node does for each slot ten times a second.
+//! Failover: ten times a second, checks each slot for a failed owner, replica or vote, and reacts according to this
+//! node's role.
 //!
-//! Invariant: a lineage ends only where two votes cannot be had any more. Planned changes of owner and replica are in `moves`.
+//! Invariant: an epoch ends only when two votes can no longer be obtained.
 
 use std::time::{Duration, Instant};
 
@@ -18,14 +19,14 @@ use crate::{
     wire::triple::{Life, Triple},
 };
 
-/// An owner silent for so long is followed by its replica (`semantics.md` 3).
+/// The replica starts a failover when the owner has been silent for this long, like Raft's election timeout.
 const OWNER_SILENT: Duration = Duration::from_secs(1);
-/// How long votes are waited for before a node goes on without.
+/// How long a node waits for a vote before it starts a new epoch.
 const VOTE_PATIENCE: Duration = Duration::from_secs(5);
-/// An owner silent for so long is followed by a replica that nobody can help to a whole copy: before those are refused who wait for
-/// the slot (`Limits::patience`).
+/// A replica that cannot complete its copy or get a vote starts a new epoch when the owner has been silent for this
+/// long. This is shorter than `Limits::patience`, so waiting requests do not time out first.
 const OWNER_LOST: Duration = Duration::from_secs(4);
-/// In every so many looks a replica says where it stands, though nothing happened: an owner that is none any more answers.
+/// Ticks between the acks of an idle replica. A former owner replies to such an ack with the newer term.
 const ACK_TICKS: u32 = 50;
 
 /// The check of a slot that this node owns. Resends what has no reply, and starts a new lineage if no quorum can be reached.
@@ -52,11 +53,11 @@ pub(crate) fn check_owner(
     lead.unmet_since = nobody_keeps.then(|| lead.unmet_since.unwrap_or(now));
     let unmet_since = lead.unmet_since;
 
-    // Two that began the slot at once, each with the other as its replica, know it sooner.
+    // If two nodes opened the slot at once, each with the other as its replica, no ack will come, so wait less.
     let is_apart = term.triple.replica.is_some_and(|replica| lead.is_apart(replica, now));
     let patience = if other == term.triple.replica || is_apart { REPLICA_SILENT } else { VOTE_PATIENCE };
     if (other.is_some() || is_apart) && unmet_since.is_some_and(|since| since + patience <= now) {
-        // Its members are in the other lineage by now.
+        // The rest of the replica set is in the other epoch by now.
         return Transition::NewLineage;
     }
     if let Some(mut owner) = Owner::of(number, terms, slots, cx) {
@@ -79,7 +80,7 @@ pub(crate) fn check_owner(
         return Transition::Stay;
     }
     terms.heal(number, cx);
-    // Nobody is there who could vote.
+    // Check whether any other member is left to vote.
     let silent = |life: Life| life == cx.me() || cx.liveness.is_silent(life, VOTE_PATIENCE, now);
     if term.triple.quorum() > 1 && term.triple.members().all(silent) {
         return Transition::NewLineage;
@@ -135,7 +136,7 @@ pub(crate) fn check_replica(
     if whole {
         let others = cx.liveness.candidates(number, now);
         let others = || others.iter().copied().filter(|life| *life != owner);
-        // Whoever votes is there to keep what comes.
+        // Prefer the witness as the new replica: its vote proves that it is alive.
         let replica = witness.filter(|witness| !cx.liveness.is_gone(*witness)).or_else(|| others().next());
         let spare = others().find(|life| Some(*life) != replica);
         return terms.ask(number, Triple { owner: cx.me(), replica, witness: spare }, now, cx);
@@ -143,8 +144,8 @@ pub(crate) fn check_replica(
     Transition::Stay
 }
 
-/// The owner is silent and this copy is not whole: the witness may have what it lacks, if it was the replica before. Says
-/// whether that is still open.
+/// For an incomplete replica whose owner is silent: turns to the witness, which may hold a copy as the previous
+/// replica. Returns whether that can still succeed.
 fn seek_help(number: u16, terms: &mut Terms, backfill: &mut Backfill, now: Instant, cx: &mut Context) -> bool {
     let Some(seat) = terms.get(number) else { return false };
     let Role::Copies(copy) = &seat.role else { return false };
@@ -154,7 +155,7 @@ fn seek_help(number: u16, terms: &mut Terms, backfill: &mut Backfill, now: Insta
         return false;
     };
     if !met {
-        // Nothing was shown in this term, and nothing will be: the witness may go on with what it has.
+        // Nothing was or will be committed in this term, so the witness can take over with its copy.
         let others = cx.liveness.candidates(number, now);
         let spare = others.into_iter().find(|life| *life != owner && *life != witness);
         // A term with a witness needs a second vote, so this node enters no term yet.

@@ -20,7 +20,7 @@ use crate::{
 
 /// A replica that is silent for this long is replaced.
 pub(crate) const REPLICA_SILENT: Duration = Duration::from_millis(750);
-/// The same for a witness.
+/// A witness that is silent for this long is replaced.
 const WITNESS_SILENT: Duration = Duration::from_millis(1_500);
 /// A planned move starts only while fewer owned slots than this have a replica that is not in sync.
 const MOVES_MAX: usize = 16;
@@ -30,12 +30,12 @@ const MOVES_MAX: usize = 16;
 pub(crate) struct Moves {
     /// Owned slots whose replica is not in sync, or is being replaced.
     running: BTreeSet<u16>,
-    /// Slots whose move waits for one of those.
+    /// Slots whose planned move waits for a running one to finish.
     waiting: BTreeSet<u16>,
 }
 
 impl Moves {
-    /// Counts again, once per tick; the tick then adds the slots that still wait.
+    /// Recounts the running moves, once per tick. The tick then adds the slots that still wait.
     pub(crate) fn recount(&mut self, terms: &Terms) {
         let is_running = |seat: &Seat| {
             let replica = seat.term.triple.replica;
@@ -81,9 +81,9 @@ impl Moves {
 /// A replica set that the owner wants.
 #[derive(Clone, Copy, Debug)]
 enum Change {
-    /// It repairs a failure or needs no backfill.
+    /// The change repairs a failure or needs no backfill, so it starts at once.
     Now(Triple),
-    /// It starts a backfill that can wait.
+    /// The change starts a backfill that is not urgent, so it waits for its turn.
     Planned(Triple),
 }
 
@@ -94,12 +94,12 @@ fn handed_over(lead: &Lead, Triple { owner, replica, witness }: Triple) -> Optio
     Some(Triple { owner: successor, replica: Some(owner), witness: witness.filter(|witness| *witness != successor) })
 }
 
-/// The replica set that the owner should request, if it differs from the present one.
+/// The replica set that the owner should propose, if it differs from the current one.
 fn wanted(number: u16, terms: &Terms, now: Instant, cx: &Context) -> Option<Change> {
     let seat = terms.get(number)?;
     let (lead, triple @ Triple { owner, replica, witness }) = (seat.lead()?, seat.term.triple);
     if terms.rival(number).is_some() || (replica.is_none() && !cx.liveness.is_settled()) {
-        // Another lineage may be the one that stays: this one does not grow meanwhile.
+        // Recruit no members while a competing epoch exists or may exist, because that epoch may win the merge.
         return None;
     }
     let mut others = cx.liveness.candidates(number, now);
@@ -123,7 +123,7 @@ fn wanted(number: u16, terms: &Terms, now: Instant, cx: &Context) -> Option<Chan
     towards_ring(number, lead, (owner, replica, witness), &others, now, cx)
 }
 
-/// The replica set after a replica that is missing, is `lost`, or has a failed store.
+/// The replica set that replaces a replica that is missing, is `lost`, or has a failed store.
 fn with_new_replica(triple: Triple, lost: bool, others: &[Life], cx: &Context) -> Option<Triple> {
     let Triple { owner, replica, witness } = triple;
     let in_order = || {

@@ -1,10 +1,15 @@
-//! One node's part in the terms of one slot (`docs/explanation/one-slot.md`): the newest term it knows, its vote, its role.
+//! One node's term state for one slot: the newest term that it knows, its vote and its role.
 //!
-//! Invariants (each has a mistake planted in `mesh/model`):
-//! - a life votes once in a term; asking is voting; the second vote makes the term, and the voter enters it at once;
-//! - a node never goes back to a lower number of a lineage, and is deaf to what is said in one;
-//! - only a whole copy takes over; whole stays, from one term to the very next, the old owner and a whole old replica;
-//! - who hands over neither stamps nor shows any more.
+//! As in Raft, terms have rising numbers and each node votes once per term. Unlike in Raft, a term names its whole
+//! replica set (owner, replica and witness), and a vote is for that set.
+//!
+//! Invariants (`mesh/model` checks each with an injected bug):
+//! - An incarnation votes once per term, and a proposal counts as the proposer's vote. The second vote creates the
+//!   term, and that voter enters it at once.
+//! - A node never returns to a lower term of an epoch, and ignores messages from such a term.
+//! - Only a complete copy can take over. From one term to the very next, only the old owner and a complete old replica
+//!   stay complete.
+//! - An owner that is handing over neither assigns offsets nor commits.
 
 use std::{
     collections::HashSet,
@@ -22,10 +27,11 @@ use crate::{
     },
 };
 
-/// How long it is believed of a node that it is in another lineage. By then whoever leads that was reached, or is gone.
+/// How long a node's report that it is in another epoch stays valid. By then that epoch's owner has been reached or is
+/// known to be gone.
 const APART: Duration = Duration::from_secs(3);
 
-/// A slot is handed over between two frames. One that has no such moment at so many looks stops stamping until it has.
+/// A handover needs an empty tail. A slot whose tail is not empty for this many ticks pauses publishes until it is.
 const BUSY_LOOKS: u32 = 10;
 
 /// Ticks between two resends to a replica that acknowledges nothing. One that applies backpressure must not be flooded.
@@ -35,93 +41,97 @@ const RESEND_TICKS: u32 = 10;
 #[derive(Debug)]
 pub(crate) struct Seat {
     pub(crate) term: Term,
-    /// The next term that it voted for in this one, and when.
+    /// The next term that this node voted for in the current one, and when it voted.
     pub(crate) voted: Option<(Term, Instant)>,
     pub(crate) role: Role,
 }
 
-/// What a node does in a term.
+/// This node's role in a term.
 #[derive(Debug)]
 pub(crate) enum Role {
-    /// It is the owner; its book stands in `Slot::Owner`.
+    /// The owner. Its log is in `Slot::Owner`.
     Leads(Lead),
-    /// It is the replica.
+    /// The replica.
     Copies(Copy),
-    /// It votes, or only knows who leads. The witness that was the replica before keeps its copy until the new one is whole.
+    /// The witness, or a node outside the replica set. A witness that was the previous replica keeps its log until the
+    /// new replica is in sync.
     Watches(Option<Book>),
 }
 
-/// What the owner keeps track of.
+/// The owner's replication state for one term.
 #[derive(Debug, Default)]
 pub(crate) struct Lead {
-    /// What the replica acked in this term; `None` before it has met this owner.
+    /// The highest offset that the replica acked in this term, like Raft's `matchIndex`; `None` before its first ack.
     pub(crate) acked: Option<u64>,
     /// The replica is in sync: it has the whole log, and its store has confirmed the backfill.
     pub(crate) copied: bool,
     pub(crate) witness_met: bool,
-    /// The replica took this owner for dead and let the witness take over: it will not answer in this term any more.
+    /// The replica considered this owner dead and proposed the witness as owner. It will not ack in this term any more.
     pub(crate) deserted: bool,
-    /// Who holds a seat in another lineage, and when it said so: it keeps nothing for this one.
+    /// A node that reported being in the replica set of another epoch, and when. It will not replicate for this one.
     pub(crate) apart: Option<(Life, Instant)>,
-    /// Frames up to here may have been shown before the term, or in a lineage that brought them.
+    /// Frames up to this offset may have been committed in an earlier term, or in an epoch that was merged into this
+    /// one.
     pub(crate) base: u64,
-    /// Since when the replica has not answered to the term.
+    /// Since when the owner has been waiting for the replica's first ack in this term.
     pub(crate) unmet_since: Option<Instant>,
-    /// What was acked at the last look: no progress since means that something was lost.
+    /// The acked offset at the last tick. No progress since then suggests that a message was lost.
     pub(crate) looked: Option<u64>,
     /// Consecutive ticks at which frames were waiting and none was acknowledged.
     pub(crate) stalled_ticks: u32,
     /// The lane to the replica may have dropped frames.
     pub(crate) frames_lost: bool,
-    /// The replica was sent the tail up to here.
+    /// The highest offset sent to the replica.
     pub(crate) sent: u64,
-    /// Looks in a row at which the slot was to be handed over, and had frames that were not shown yet.
+    /// Consecutive ticks at which uncommitted frames delayed a handover.
     pub(crate) busy_looks: u32,
-    /// It took the slot over, and does not follow the ring before this time: while views differ, the slot would go back and forth.
+    /// After a takeover, the owner does not hand the slot to the ring's choice before this time. Otherwise the slot
+    /// would move back and forth while views differ.
     pub(crate) stays_until: Option<Instant>,
-    /// It refused a backfill request of this term's replica because its store had lost frames.
+    /// The owner refused a backfill request of this term's replica because its store had lost frames.
     pub(crate) refused_replica: bool,
-    /// Publishes of this node that came while the slot is being handed over.
+    /// Local publishes that are held during a handover, a merge or a recovery scan.
     pub(crate) held: Queue,
-    /// What was asked before all was shown that may have been shown before.
+    /// Requests that are deferred until the inherited frames are committed.
     pub(crate) early: Vec<Early>,
-    /// What is on this node's disk is being looked through: nobody may bring the same a second time.
+    /// The owner is scanning its disk to rebuild the deduplication state, and accepts no publishes or merges meanwhile.
     pub(crate) recalls: bool,
-    /// Frames of other lineages that memory has, to be brought into this one when that is done.
+    /// In-memory frames of earlier epochs, to be merged into this epoch after the disk scan.
     pub(crate) finds: Vec<Arc<Frame>>,
-    /// Where a lineage needs a quorum: those who could go on with the one before, of which it has no two votes.
+    /// With `Limits::needs_quorum`: the replica set of the previous epoch, until two of its members have joined this
+    /// one.
     pub(crate) unasked: Option<Triple>,
-    /// The lineage ends: its frames go to the owner of another one first.
+    /// The running merge of this epoch into another. The owner steps down when it completes.
     pub(crate) merge: Option<Merge>,
-    /// The first name of what is brought over; 0 = nothing was yet.
+    /// The base `oseq` of this owner's merged frames; 0 before its first merge.
     pub(crate) merge_base: u64,
 }
 
-/// A replica's copy.
+/// The replica's state for one term: its copy of the log and the progress of its backfill.
 #[derive(Debug)]
 pub(crate) struct Copy {
-    /// `None` until the owner was met, or what was held did not agree with it.
+    /// The replica's log. `None` if it has no usable one and the owner has not contacted it yet.
     pub(crate) book: Option<Book>,
-    /// It heard the owner of this term.
+    /// The owner of this term has contacted the replica.
     pub(crate) met: bool,
-    /// The owner said that frames up to here may have been shown.
+    /// The offset up to which frames may have been committed, as reported by the owner.
     pub(crate) base: u64,
     pub(crate) hole: Hole,
-    /// The copy was begun behind this frame; what is before it comes by pages.
+    /// The boundary of the backfill: frames up to this offset arrive in pages, and later ones through replication.
     pub(crate) fence: u64,
-    /// Every frame that was shown in this lineage is here.
+    /// The copy holds every frame that was committed in this epoch, so it can take over.
     pub(crate) whole: bool,
     /// Whether the store has made the copy durable.
     pub(crate) durability: Durability,
-    /// Who is asked for pages.
+    /// The node that serves the backfill pages.
     pub(crate) source: Source,
     /// The lane to the owner may have dropped the last acknowledgement.
     pub(crate) ack_lost: bool,
     /// The witness knows that this copy is in sync.
     pub(crate) told: bool,
-    /// What the owner's disk has, as lineages and numbers: looked through for what only this node's has.
+    /// The (epoch, offset) pairs on the owner's disk, collected to find the frames that only this disk has.
     pub(crate) places: HashSet<(u64, u64)>,
-    /// What only this node's disk has is on its way to the owner.
+    /// The running merge of the frames that only this disk has into the owner's log.
     pub(crate) brings: Option<Box<Merge>>,
 }
 
@@ -136,33 +146,33 @@ pub(crate) enum Durability {
     Confirmed,
 }
 
-/// Where a replica has its pages from.
+/// The node from which a replica fetches its backfill pages.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Source {
     /// The owner.
     Owner,
-    /// The owner is silent or cannot read its store; the witness may have been the replica before.
+    /// The witness, which may be the previous replica. Used when the owner is silent or cannot read its store.
     Witness,
-    /// The witness has nothing, either.
+    /// No source is left: the witness has no copy either.
     Nobody,
 }
 
-/// How far the background copy of what was before is.
+/// The current step of a backfill, or of reconciling a disk with the owner's log.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Hole {
-    /// Nothing is copied; the owner is asked what it has of which lineage.
+    /// Not a replica: request the owner's term history, to learn which frames it has of each epoch.
     Starts,
-    /// Nothing is copied; the owner is asked whether its replica is in sync, so that this disk can forget the slot.
+    /// Not a replica: check whether the owner's replica is in sync, so that this disk can drop the slot.
     Replicated,
-    /// The rooms behind this key are missing, and all that is on disk.
+    /// Fetch the rooms after this key. The frames on disk follow.
     Rooms(Bytes),
-    /// This node's disk has a past, and the owner's is looked through from there on for what it lacks of that.
+    /// List the owner's stored frames from this cursor, to find the old frames that only this disk has.
     Compared(u64),
-    /// The owner is brought what only this node's disk has. Nothing is asked for.
+    /// Send the owner the frames that only this disk has. No page is requested meanwhile.
     Brought,
-    /// What is on disk is missing from there on.
+    /// Fetch the stored frames from this cursor.
     Disk(u64),
-    /// Nothing is missing.
+    /// No frame is missing.
     Closed,
 }
 
@@ -171,7 +181,7 @@ impl Seat {
         Seat { term, voted: None, role }
     }
 
-    /// It stamps, or would if it did not give way.
+    /// The owner's state if this node is the owner, even during a handover or a merge.
     pub(crate) fn lead(&self) -> Option<&Lead> {
         match &self.role {
             Role::Leads(lead) => Some(lead),
@@ -193,7 +203,7 @@ impl Seat {
         }
     }
 
-    /// What it holds of frames that another owner stamped, if nothing is missing before the end of it.
+    /// This node's copy of another owner's log, if it has no holes.
     pub(crate) fn kept(&self) -> Option<&Book> {
         match &self.role {
             Role::Copies(copy) => copy.book.as_ref().filter(|_| copy.hole == Hole::Closed),
@@ -202,7 +212,7 @@ impl Seat {
         }
     }
 
-    /// The same, holes or not.
+    /// This node's copy of another owner's log, even if it has holes.
     pub(crate) fn held_mut(&mut self) -> Option<&mut Book> {
         match &mut self.role {
             Role::Copies(copy) => copy.book.as_mut(),
@@ -211,38 +221,39 @@ impl Seat {
         }
     }
 
-    /// It never met its owner and said so to the witness, by asking it to take over: it is deaf to that owner from then on.
+    /// Whether this replica proposed the witness as owner, which it does only if the owner never contacted it. It
+    /// ignores that owner from then on.
     pub(crate) fn let_take_over(&self, me: Life) -> bool {
         matches!(self.role, Role::Copies(_)) && self.voted.is_some_and(|(next, _)| next.triple.owner != me)
     }
 
-    /// It asked for a term with another owner: it neither stamps nor shows.
+    /// Whether this owner proposed a term with another owner. It then neither assigns offsets nor commits.
     pub(super) fn is_handing_over(&self) -> bool {
         self.lead().is_some() && self.voted.is_some_and(|(next, _)| next.triple.owner != self.term.triple.owner)
     }
 
-    /// Since when.
+    /// When the handover started, if one is running.
     pub(super) fn handed_over_since(&self) -> Option<Instant> {
         self.voted.filter(|_| self.is_handing_over()).map(|(_, since)| since)
     }
 
-    /// It takes no publishes for now.
+    /// Whether the owner accepts no publishes for now.
     pub(crate) fn is_closed(&self) -> bool {
         self.gives_way() || self.lead().is_some_and(|lead| lead.busy_looks >= BUSY_LOOKS)
     }
 
-    /// It neither stamps nor shows for now: another owner will.
+    /// Whether the owner has stopped assigning offsets and committing, for a handover, a merge or a recovery scan.
     pub(crate) fn gives_way(&self) -> bool {
         self.is_handing_over() || self.lead().is_some_and(|lead| lead.merge.is_some() || lead.recalls)
     }
 
-    /// Nobody else has to hold a frame before it is shown.
+    /// Whether frames commit without a replica's ack.
     pub(crate) fn is_alone(&self) -> bool {
         self.term.triple.replica.is_none() && !self.lacks_quorum()
     }
 
-    /// Two of those who could go on with the lineage before are not in this one, and have to be before it takes anything: whoever
-    /// is here does not go back.
+    /// Whether this epoch must refuse publishes because it has no quorum of the previous replica set. Nodes never
+    /// return to an epoch that they left, so such a quorum proves that the previous epoch has ended.
     pub(crate) fn lacks_quorum(&self) -> bool {
         let Some(old) = self.lead().and_then(|lead| lead.unasked) else { return false };
         let here = |old: &Life| self.term.triple.members().any(|life| life.node == old.node);
@@ -251,7 +262,7 @@ impl Seat {
 }
 
 impl Lead {
-    /// Whether that node said lately that it is in another lineage.
+    /// Whether the incarnation recently reported that it is in another epoch.
     pub(super) fn is_apart(&self, life: Life, now: Instant) -> bool {
         self.apart.is_some_and(|(apart, since)| apart == life && since + APART > now)
     }
@@ -260,13 +271,13 @@ impl Lead {
     pub(super) fn is_resend_due(&mut self) -> bool {
         let waits = self.sent > self.acked.unwrap_or(0);
         let stands = std::mem::replace(&mut self.looked, self.acked) == self.acked;
-        // A replica ignores frames until it has met the owner.
+        // A replica ignores frames until it has received the start of the term.
         let lost = std::mem::take(&mut self.frames_lost) || self.acked.is_none();
         self.stalled_ticks = if waits && stands { self.stalled_ticks.wrapping_add(1) } else { 0 };
         waits && (lost || self.stalled_ticks % RESEND_TICKS == 1)
     }
 
-    /// The same owner in its next term: nobody has answered to that yet.
+    /// The state for the same owner's next term, which no member has acked yet.
     pub(crate) fn renewed(self) -> Lead {
         let (acked, copied, witness_met, deserted) = (None, false, false, false);
         Lead {
@@ -285,15 +296,15 @@ impl Lead {
 }
 
 impl Copy {
-    /// A copy of `book`, if it was one, until the owner is met.
+    /// The state of a replica that the owner has not contacted yet, with the log that it held before, if any.
     pub(crate) fn new(book: Option<Book>, whole: bool, (hole, fence): (Hole, u64)) -> Copy {
         let (durability, source, places) = (Durability::Unknown, Source::Owner, HashSet::new());
         let (met, ack_lost, told) = (false, false, false);
         Copy { book, met, base: 0, hole, fence, whole, durability, source, ack_lost, told, places, brings: None }
     }
 
-    /// Whether the copy has the whole log and the store has confirmed it. A copy that is only `whole` can take over, but the
-    /// cluster does not give up another copy for it.
+    /// Whether the copy has the whole log and the store has confirmed it. A copy that is complete but unconfirmed can
+    /// take over, but the cluster does not give up another copy for it.
     pub(crate) fn is_in_sync(&self) -> bool {
         self.whole && self.hole == Hole::Closed && self.durability == Durability::Confirmed
     }
@@ -303,7 +314,7 @@ impl Copy {
         (self.hole, self.brings, self.durability) = (Hole::Rooms(Bytes::new()), None, Durability::Unknown);
     }
 
-    /// Looks again whether it could take over.
+    /// Marks the copy as complete once it has no holes and reaches the owner's base offset.
     pub(crate) fn look(&mut self) {
         let here = self.book.as_ref().is_some_and(|book| book.n >= self.base);
         self.whole |= self.met && here && self.hole == Hole::Closed;
@@ -311,13 +322,13 @@ impl Copy {
 }
 
 impl Term {
-    /// The first term of a lineage: nobody was asked.
+    /// The first term of an epoch, which needs no vote.
     pub(crate) fn first(id: TermId, triple: Triple) -> Term {
         Term { id, parent: id, triple }
     }
 
-    /// Which of two lineages of one slot stays: the one that more nodes hold; of equals the one with more changes behind it,
-    /// then the lower number. Every node judges alike.
+    /// Whether this term's epoch wins a merge against the other's. The larger replica set wins, then the higher term
+    /// number, then the lower epoch id. Every node reaches the same result.
     pub(crate) fn outranks(&self, other: &Term) -> bool {
         let rank = |term: &Term| (term.triple.members().count(), term.id.number, std::cmp::Reverse(term.id.lineage));
         rank(self) > rank(other)

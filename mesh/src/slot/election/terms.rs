@@ -26,13 +26,13 @@ pub(crate) use votes::Previous;
 /// The election state of one shard's slots.
 #[derive(Debug)]
 pub(crate) struct Terms {
-    /// The newest term of every slot that this node has heard of, and its part in it.
+    /// Per slot: the newest known term, and this node's vote and role in it.
     seats: BTreeMap<u16, Seat>,
-    /// The last terms of lineages that this node went away from.
+    /// Per slot: the last term of each epoch that this node has left.
     left: BTreeMap<u16, VecDeque<TermId>>,
-    /// Other lineages of slots that this node leads.
+    /// Per slot: the term of a competing epoch, known until the two epochs merge.
     foreign: BTreeMap<u16, Term>,
-    /// Slots that this node stopped to hand over, and since when nobody could show anything in them.
+    /// Slots that this node is handing over, each with the time at which it stopped committing.
     sealed: BTreeMap<u16, Instant>,
     /// A slot may have changed its owner since the last tick.
     owners_changed: bool,
@@ -127,12 +127,12 @@ impl Terms {
         std::mem::take(&mut self.owners_changed)
     }
 
-    /// The lineage that the slot is in, as far as this node knows; 0 = it knows of none.
+    /// The slot's epoch as far as this node knows; 0 if it knows none.
     pub(crate) fn lineage_of(&self, number: u16) -> u64 {
         self.get(number).map_or(0, |seat| seat.term.id.lineage)
     }
 
-    /// Nobody else has to hold a frame of this slot before it is shown.
+    /// Whether the slot's frames commit without a replica's ack.
     pub(crate) fn is_alone(&self, number: u16) -> bool {
         self.get(number).is_none_or(Seat::is_alone)
     }
@@ -148,7 +148,7 @@ impl Terms {
         })
     }
 
-    /// Whether this node owns the slot, and a live replica with a working store has all of it.
+    /// Whether this node owns the slot and has a live, in-sync replica with a working store.
     pub(crate) fn has_replica_in_sync(&self, number: u16, cx: &Context) -> bool {
         let Some(seat) = self.get(number).filter(|seat| seat.lead().is_some_and(|lead| lead.copied)) else {
             return false;
@@ -164,7 +164,7 @@ impl Terms {
         self.has_replica_in_sync(number, cx) && cx.disk.is_complete(number) && !cx.stores.has_failed()
     }
 
-    /// Whether a slot can keep more. Where another node holds everything, this one's disk may be full.
+    /// Whether the slot accepts new frames. With an in-sync replica it does so even if this node's disk is full.
     pub(crate) fn storage_of(&self, number: u16, cx: &Context) -> Result<(), Refusal> {
         if self.get(number).is_some_and(Seat::lacks_quorum) {
             return Err(Refusal::NoQuorum);
@@ -172,7 +172,8 @@ impl Terms {
         cx.stores.admits(|| self.has_replica_in_sync(number, cx))
     }
 
-    /// A lineage no other process mints: a random start, stepped by an odd constant (a full-period sequence).
+    /// Generates an epoch id that no other process generates: a random start, stepped by an odd constant (a full-period
+    /// sequence).
     pub(crate) fn mint_lineage(&mut self) -> u64 {
         self.lineages = self.lineages.wrapping_add(0x9e37_79b9_7f4a_7c15);
         self.lineages.max(1)
@@ -185,15 +186,15 @@ impl Terms {
         }
     }
 
-    /// This node cannot take what is for the slot's owner; it says who can, if it knows.
+    /// Notifies a peer that this node does not own the slot, and sends it the current term if one is known.
     pub(crate) fn say_not_owner(&self, to: NodeId, number: u16, cx: &mut Context) {
         self.send_term(number, to, cx);
         cx.send(to, number, Control::NotOwner { slot: number }.encode());
     }
 
-    /// Somebody is followed whom the term known here does not name: the one it names is gone. What he leads is another lineage
-    /// perhaps, and this node has to decide whether it goes over (`hear`) before members here are shown anything of it: he says
-    /// his term in answer to this, and that comes before whatever he says of a room.
+    /// Sends this node's term to an owner that the term does not name, because the named owner is gone. The new owner
+    /// may be in another epoch. It replies with its term before any room data, so this node can decide whether to
+    /// switch epochs before its members receive a frame.
     pub(super) fn seek(&self, number: u16, owner: NodeId, cx: &mut Context) {
         let known = self.term(number);
         if let Some(term) = known.filter(|term| term.triple.owner.node != owner) {
@@ -201,7 +202,7 @@ impl Terms {
         }
     }
 
-    /// A peer hears which terms of those slots we have a part in.
+    /// Sends a peer the terms of the selected slots whose replica set includes this node.
     pub(crate) fn say_terms(&mut self, node: NodeId, meant: impl Fn(u16) -> bool, cx: &mut Context) {
         let me = cx.me();
         for (number, seat) in self.iter().filter(|(number, seat)| meant(**number) && seat.term.triple.has(me)) {

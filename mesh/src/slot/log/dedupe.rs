@@ -1,9 +1,12 @@
-//! Exactly once: what an owner remembers of publishes so that a resend or a repeated `id` is answered and not delivered.
+//! Exactly-once publishing: the owner records recent publishes, so that a resend or a repeated `id` gets the original
+//! reply and is not delivered again. This resembles Kafka's idempotent producer.
 //!
-//! Invariants: per origin (node, shard) only rising `oseq` of the newest generation pass, none before the one the origin
-//! sent before it (`semantics.md` 3); an `id` is
-//! remembered for `ID_WINDOW` in its room, at most `IDS_MAX` per slot, the oldest going first; what another lineage may have,
-//! too, is remembered for as long as it may come back from there, whatever its origin publishes meanwhile.
+//! Invariants:
+//! - Per origin (node and shard), only rising sequence numbers (`oseq`) of the newest generation are accepted, each
+//!   only after the publish that the origin sent before it.
+//! - An `id` is remembered in its room for `ID_WINDOW`. A slot holds at most `IDS_MAX` ids and evicts the oldest first.
+//! - A publish that another epoch may also hold is remembered for as long as a merge may resend it, whatever its origin
+//!   publishes meanwhile.
 
 use std::{
     collections::{HashMap, VecDeque},
@@ -22,26 +25,28 @@ use crate::{
 
 /// How long a publisher's `id` is remembered.
 pub(crate) const ID_WINDOW: Duration = Duration::from_secs(120);
-/// Ids remembered per slot; beyond it the oldest is forgotten early.
+/// The most ids remembered per slot. Beyond this, the oldest is evicted early.
 const IDS_MAX: usize = 16_384;
-/// How long a heal may bring what was sent to two lineages: history is not kept for longer, as a rule.
+/// How long a publish that may be in two epochs is remembered. History is normally not retained longer, so no later
+/// merge resends it.
 pub(crate) const AGAIN_WINDOW: Duration = Duration::from_secs(600);
-/// Such publishes remembered per slot.
+/// The most publishes per slot that are remembered because they may be in two epochs.
 const AGAIN_MAX: usize = 16_384;
-/// Answers kept per origin shard for resends: more than an origin has unanswered at a time (`UNANSWERED_MAX`), so that
-/// what it sends again is answered.
+/// The replies retained per origin shard. This exceeds the publishes that an origin can have in flight
+/// (`UNANSWERED_MAX`), so every resend gets its reply.
 pub(crate) const RECENT_MAX: usize = 2_048;
 
-/// What an owner knows about a publish before stamping it.
+/// The result of checking a publish for duplicates before it gets an offset.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) enum Seen {
-    /// Never seen.
+    /// The publish is new and in order.
     New,
-    /// Seen before; this was its answer.
+    /// A duplicate, with the original reply.
     Answered(Result<Stamp, Refusal>),
-    /// Never seen, and neither was a publish the origin sent before it: both must come again, in order.
+    /// The publish is new, but an earlier one from the same origin is missing. Both must be resent, in order.
     Early,
-    /// From a dead generation, or so old that its answer is forgotten: it must not be stamped again.
+    /// The publish is from an earlier incarnation, or so old that its reply was evicted. It must not get an offset
+    /// again.
     Stale,
 }
 
@@ -49,11 +54,12 @@ pub(crate) enum Seen {
 struct Mark {
     generation: u64,
     high: u64,
-    /// Answers by `oseq`, rising.
+    /// Recent replies, sorted by `oseq`.
     recent: VecDeque<(u64, Result<Stamp, Refusal>)>,
 }
 
-/// High-water marks of a slot's remote origins, and what was published to more than one lineage.
+/// A slot's deduplication state by origin: a high-water mark for each origin, and the publishes that may be in more
+/// than one epoch.
 #[derive(Debug, Default)]
 pub(crate) struct Origins {
     marks: HashMap<(NodeId, u8), Mark>,
@@ -61,7 +67,8 @@ pub(crate) struct Origins {
 }
 
 impl Origins {
-    /// Whether a publish of `origin` was answered before; `before` is the `oseq` of the one that must have been.
+    /// Checks whether a publish is a duplicate or out of order. `before` is the `oseq` of the publish that must have
+    /// preceded it.
     pub(crate) fn seen(&self, origin: Origin, before: u64) -> Seen {
         let fresh = |high: u64| if before <= high { Seen::New } else { Seen::Early };
         let Some(mark) = self.marks.get(&(origin.node, origin.shard)) else { return fresh(0) };
@@ -80,7 +87,7 @@ impl Origins {
         }
     }
 
-    /// Where a publish is that may have been made before, however long ago.
+    /// The position of this publish, if it was accepted before and is still remembered.
     pub(super) fn stamped(&self, origin: Origin) -> Option<Stamp> {
         self.again.stamps.get(&origin).copied().or_else(|| match self.seen(origin, 0) {
             Seen::Answered(Ok(stamp)) => Some(stamp),
@@ -88,22 +95,22 @@ impl Origins {
         })
     }
 
-    /// Remembers where a publish is that another lineage may have, too.
+    /// Records the position of a publish that another epoch may also hold.
     pub(crate) fn record_again(&mut self, origin: Origin, stamp: Stamp, now: Instant) {
         self.again.record(origin, stamp, now + AGAIN_WINDOW, AGAIN_MAX);
     }
 
-    /// What `record_again` was told, the oldest first.
+    /// The publishes recorded by `record_again`, oldest first.
     pub(crate) fn published_again(&self) -> impl Iterator<Item = (Origin, Stamp)> {
         self.again.recorded().map(|(origin, stamp)| (*origin, stamp))
     }
 
-    /// Forgets what is past its window.
+    /// Evicts the entries whose window has passed.
     pub(crate) fn expire(&mut self, now: Instant) {
         self.again.expire(now);
     }
 
-    /// Remembers the answer to `origin`, in place of an earlier one.
+    /// Records the reply to a publish, replacing any earlier reply.
     pub(crate) fn record(&mut self, origin: Origin, answer: Result<Stamp, Refusal>, now: Instant) {
         let mark = self.mark(origin, now);
         if origin.generation < mark.generation {
@@ -121,7 +128,8 @@ impl Origins {
 }
 
 impl Origins {
-    /// What was stamped up to `shown`, for a copy. Who published nothing else lately is there with what came before it.
+    /// The publishes up to the commit offset, for a backfill. Each origin's list starts with a zero position that
+    /// carries its high-water mark from before those publishes.
     pub(crate) fn published(&self, shown: u64) -> Vec<(Origin, Stamp)> {
         let mut published = Vec::new();
         for ((node, shard), mark) in &self.marks {
@@ -135,7 +143,8 @@ impl Origins {
         published
     }
 
-    /// The mark of an origin. What a life of it published before this one, another lineage may have, too.
+    /// The origin's high-water mark. When a new incarnation appears, the publishes of the previous one are remembered
+    /// separately, because another epoch may also hold them.
     fn mark(&mut self, origin: Origin, now: Instant) -> &mut Mark {
         let mark = self.marks.entry((origin.node, origin.shard)).or_default();
         if origin.generation > mark.generation {
@@ -150,7 +159,7 @@ impl Origins {
         mark
     }
 
-    /// Takes over what another node's `published` said.
+    /// Imports one entry of another node's `published` list.
     pub(crate) fn recall(&mut self, origin: Origin, stamp: Stamp, now: Instant) {
         if stamp.lineage != 0 {
             return self.record(origin, Ok(stamp), now);
@@ -167,29 +176,30 @@ impl Origins {
 pub(crate) struct Ids(Window<(RoomKey, ByteString)>);
 
 impl Ids {
-    /// The first answer to `id` in `room`, if it was given within the window.
+    /// The position of the first publish with this `id` in `room`, if it is within the window.
     pub(crate) fn answer(&mut self, room: &RoomKey, id: &ByteString, now: Instant) -> Option<Stamp> {
         self.expire(now);
         self.0.stamps.get(&(room.clone(), id.clone())).copied()
     }
 
-    /// Remembers the answer. The key is copied, because `room` and `id` would keep the buffer of their frame alive for the whole window.
+    /// Records the position for an `id`. The key is copied, because `room` and `id` would keep the buffer of their
+    /// frame alive for the whole window.
     pub(crate) fn record(&mut self, room: &RoomKey, id: &ByteString, stamp: Stamp, now: Instant) {
         self.0.record((room.detached(), ByteString::from(&**id)), stamp, now + ID_WINDOW, IDS_MAX);
     }
 
-    /// All that are remembered, the oldest first.
+    /// All remembered ids, oldest first.
     pub(crate) fn recorded(&self) -> impl Iterator<Item = (RoomKey, ByteString, Stamp)> {
         self.0.recorded().map(|((room, id), stamp)| (room.clone(), id.clone(), stamp))
     }
 
-    /// Forgets what is past the window.
+    /// Evicts the ids whose window has passed.
     pub(crate) fn expire(&mut self, now: Instant) {
         self.0.expire(now);
     }
 }
 
-/// Stamps that are remembered for a time.
+/// A map from keys to positions whose entries expire.
 #[derive(Debug)]
 struct Window<K> {
     stamps: HashMap<K, Stamp>,
@@ -203,10 +213,10 @@ impl<K> Default for Window<K> {
 }
 
 impl<K: Clone + Eq + Hash> Window<K> {
-    /// Remembers `stamp` until then. Beyond `most` the oldest is forgotten early.
+    /// Records a position with an expiry time. Beyond `most` entries, the oldest is evicted early.
     fn record(&mut self, key: K, stamp: Stamp, until: Instant, most: usize) {
         if self.stamps.insert(key.clone(), stamp).is_some() {
-            // Its time runs already.
+            // The key keeps its original expiry time.
             return;
         }
         self.order.push_back((until, key));
@@ -244,7 +254,7 @@ mod tests {
 
     #[expect(
         clippy::disallowed_methods,
-        reason = "an Instant can only come from the clock; it moves by hand from here"
+        reason = "an Instant can only come from the clock; the test advances it manually from here"
     )]
     fn clock() -> Instant {
         Instant::now()
@@ -257,7 +267,7 @@ mod tests {
         assert_eq!(origins.seen(origin(1, 6), 5), Seen::Early);
         origins.record(origin(1, 5), Ok(STAMP), now);
         assert_eq!(origins.seen(origin(1, 5), 0), Seen::Answered(Ok(STAMP)));
-        assert_eq!(origins.seen(origin(1, 4), 0), Seen::Stale, "it was overtaken");
+        assert_eq!(origins.seen(origin(1, 4), 0), Seen::Stale, "a later publish overtook it");
         assert_eq!(origins.seen(origin(1, 9), 5), Seen::New);
         assert_eq!(origins.seen(origin(1, 9), 8), Seen::Early);
     }
@@ -270,7 +280,7 @@ mod tests {
         assert_eq!(origins.seen(origin(2, 2), 1), Seen::Early);
         origins.record(origin(2, 1), Ok(STAMP), now);
         assert_eq!(origins.seen(origin(1, 6), 0), Seen::Stale);
-        assert_eq!(origins.stamped(origin(1, 5)), Some(STAMP), "a heal may bring it");
+        assert_eq!(origins.stamped(origin(1, 5)), Some(STAMP), "a merge may resend it");
         origins.expire(now + AGAIN_WINDOW);
         assert_eq!(origins.stamped(origin(1, 5)), None);
     }

@@ -1,11 +1,12 @@
-//! What can be asked of a room's history, and how an honest answer is put together.
+//! History requests and replies: which range of a room to read, and what the result proves about continuity.
 //!
-//! Invariants: a range has two bounds, a count and the end it is read from, so that a page takes up where the last one
-//! ended however much one answer can hold; `recovered` and `gap` are decided by `prev` links alone: whatever cannot be
-//! proved contiguous is said to be not.
-//!
-//! Retention: however an answer is read, it holds nothing but the newest frames that the room shows ([`Keep`]). A room may keep
-//! more for sessions that come back; only [`Want::Missed`] reaches that.
+//! Invariants:
+//! - A range has two bounds, a count and a direction, so each page continues where the last one ended, whatever the
+//!   size limit of a reply.
+//! - `recovered` and `gap` depend only on the frames' `prev` links. A range that cannot be proved contiguous is
+//!   reported as having a gap.
+//! - A reply holds only frames within the room's visible history ([`Keep`]). A room may retain more for session
+//!   recovery, which only [`Want::Missed`] can read.
 
 use std::sync::Arc;
 
@@ -15,34 +16,35 @@ use bytestring::ByteString;
 use super::limits::Keep;
 use crate::wire::message::{DecodeError, Frame, Refusal};
 
-/// What the asker wants to read.
+/// The history that a join or a history request needs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Want {
-    /// Nothing: a plain join.
+    /// No history: a plain join.
     Nothing,
-    /// Nothing, but the answer comes behind all that the owner has shown when it is asked: what anybody was acked before.
+    /// No history, but the reply is ordered after every frame that the owner has committed when it receives the
+    /// request. That includes every publish acked before.
     Settled,
-    /// The newest so many (`history: {last}`).
+    /// The newest frames, up to this count (`history: {last}`).
     Last(u32),
-    /// Everything after a position, or proof that this cannot be had (`history: {since, epoch}`).
+    /// All frames after a position, with an indication of whether any are missing (`history: {since, epoch}`).
     Since {
-        /// Exclusive.
+        /// The offset to read after, exclusive.
         after: u64,
-        /// The lineage the position belongs to; `None` = an epoch we never gave out.
+        /// The epoch of the position; `None` for an epoch that this cluster never issued.
         lineage: Option<u64>,
     },
-    /// As `Since`, for a session that comes back: from all that the room keeps, whatever it shows.
+    /// Like `Since`, for session recovery: reads all retained frames, even beyond the room's visible history.
     Missed {
-        /// Exclusive.
+        /// The offset to read after, exclusive.
         after: u64,
-        /// The lineage the position belongs to.
+        /// The epoch of the position.
         lineage: u64,
     },
-    /// `room:history`.
+    /// One page of history (`room:history`).
     Page {
-        /// At most so many.
+        /// The maximum number of frames.
         limit: u32,
-        /// Position and lineage to read on from, exclusive: newer items, or older ones in reverse.
+        /// The offset and epoch to continue from, exclusive. The page has newer frames, or older ones with `reverse`.
         since: Option<(u64, Option<u64>)>,
         /// Newest first.
         reverse: bool,
@@ -50,7 +52,7 @@ pub enum Want {
 }
 
 impl Want {
-    /// The position that a join goes on from, and its lineage.
+    /// The offset and epoch from which a join resumes.
     pub(crate) fn position(self) -> Option<(u64, Option<u64>)> {
         match self {
             Want::Since { after, lineage } => Some((after, lineage)),
@@ -59,7 +61,7 @@ impl Want {
         }
     }
 
-    /// What to read for it in a room of which there is so much.
+    /// The range to read for this request, within the retention `keep`.
     pub(crate) fn range(self, keep: Keep, now_ms: u64) -> Range {
         let (size, oldest_ms) = (keep.size, keep.oldest_ms(now_ms));
         let all = Range { after: 0, upto: u64::MAX, of: 0, count: size, newest: true, size, oldest_ms };
@@ -82,32 +84,33 @@ impl Want {
     }
 }
 
-/// A stretch of a room's history: `count` frames with `after < n ≤ upto`, from one of its ends.
+/// A range of a room's history: up to `count` frames with `after < n ≤ upto`, read from one end.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Range {
-    /// Exclusive.
+    /// The offset to read after, exclusive.
     pub(crate) after: u64,
-    /// Inclusive.
+    /// The upper bound of the offsets, inclusive.
     pub(crate) upto: u64,
-    /// The lineage the bounds belong to; 0 = none.
+    /// The epoch that the bounds belong to; 0 for none.
     pub(crate) of: u64,
     pub(crate) count: u32,
-    /// The newest `count` of it; else the oldest.
+    /// Whether to read the newest `count` frames of the range instead of the oldest.
     pub(crate) newest: bool,
-    /// Only what is among the room's newest so many,
+    /// Only the room's newest `size` frames may be returned.
     pub(crate) size: u32,
-    /// and was stamped then or later, in Unix milliseconds.
+    /// Only frames published at or after this time may be returned, in Unix milliseconds.
     pub(crate) oldest_ms: u64,
 }
 
 impl Range {
-    /// Whether it begins where the room can have been by these facts: in another lineage places mean something else, and whoever
-    /// was shown more than there is here was with an owner that took over from this one.
+    /// Whether the range starts at a valid position of this log. Offsets of another epoch are not comparable, and an
+    /// offset beyond the head must come from an owner that took over from this one.
     fn is_known(self, facts: RoomFacts) -> bool {
         self.of == facts.lineage && self.after <= facts.head
     }
 
-    /// The same in a room of which `facts` are known: other places bound nothing, and what comes after the facts is not meant.
+    /// Clamps the range to the room's state: bounds from an unknown position are dropped, and frames after the room's
+    /// last offset are excluded.
     pub(crate) fn within(self, facts: RoomFacts) -> Range {
         let (after, upto) = if self.is_known(facts) { (self.after, self.upto) } else { (0, u64::MAX) };
         Range { after, upto: upto.min(facts.last), of: facts.lineage, ..self }
@@ -118,45 +121,46 @@ impl Range {
     }
 }
 
-/// An answered question about a room.
+/// The reply to a join or a history request.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct History {
-    /// The lineage the room is in now.
+    /// The room's current epoch.
     pub lineage: u64,
-    /// Cursor after everything that is in `frames` or was before them.
+    /// The offset to continue from: at or after every frame in `frames`.
     pub head: u64,
-    /// Oldest first unless asked in reverse.
+    /// The frames, oldest first unless the request was in reverse.
     pub frames: Vec<Arc<Frame>>,
-    /// For `Want::Since` and `Want::Missed`: whether nothing in between is missing.
+    /// For `Want::Since` and `Want::Missed`: whether no frame after the requested position is missing.
     pub recovered: Option<bool>,
     /// No requested frame was left out for its size, and for a page there is nothing further in the reading direction.
     pub complete: bool,
-    /// `since` precedes what is retained.
+    /// Frames after `since` may be missing: the position is older than the retained history, or unknown.
     pub gap: bool,
-    /// For a join with presence: what others see of each member, this one among them.
+    /// For a join with presence: the public data of each member, including the one that joins.
     pub members: Option<Vec<ByteString>>,
 }
 
-/// A range as it was found: frames of it from the end it was read from.
+/// The frames that were read from one end of a range.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Found {
-    /// Rising `n`.
+    /// The frames, in rising offset order.
     pub frames: Vec<Arc<Frame>>,
     /// The range holds more in the reading direction.
     pub more: bool,
 }
 
-/// A part of all that the store holds of a slot.
+/// One page of a scan of a slot's stored frames.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Scanned {
-    /// The frames of each room in order.
+    /// The frames, in order within each room.
     pub frames: Vec<Arc<Frame>>,
-    /// Where the next part begins; 0 = this was the last.
+    /// The cursor of the next page; 0 if this is the last page.
     pub next: u64,
 }
 
 impl Found {
-    /// Leaves out what is too old to be shown. Where that was met reading backwards, nothing further is shown either.
+    /// Removes the frames that are past retention. When reading backwards, an expired frame also means that no more
+    /// pages follow.
     pub(crate) fn expire(&mut self, range: &Range) {
         let before = self.frames.len();
         self.frames.retain(|frame| frame.time_ms >= range.oldest_ms);
@@ -164,20 +168,21 @@ impl Found {
     }
 }
 
-/// The facts about a room an answer is judged by.
+/// A snapshot of a room's position (epoch, the slot's commit offset, the room's last offset), against which a history
+/// reply is evaluated.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct RoomFacts {
     pub(crate) lineage: u64,
     pub(crate) head: u64,
-    /// The room's last frame, or a bound at least that.
+    /// The offset of the room's last frame, or an upper bound of it.
     pub(crate) last: u64,
 }
 
-/// Turns what was found in `range` into what was wanted.
+/// Builds the reply to `want` from the frames found in `range`.
 pub(crate) fn assemble(want: Want, range: Range, facts: RoomFacts, found: Found) -> History {
     let known = range.is_known(facts);
     let range = range.within(facts);
-    // The end of a page that others follow is not the end of the room.
+    // If more pages follow, this page need not reach the room's last frame.
     let end = if found.more && !range.newest { 0 } else { facts.last };
     let contiguous = is_contiguous(range.after, &found.frames, end);
     let past = found.frames.iter().any(|frame| frame.is_past());
@@ -195,7 +200,7 @@ pub(crate) fn assemble(want: Want, range: Range, facts: RoomFacts, found: Found)
     match want {
         Want::Nothing | Want::Settled | Want::Last(_) => {}
         Want::Since { .. } | Want::Missed { .. } => {
-            // Who was given it elsewhere must not take it for something new.
+            // The client may have received a merged frame in another epoch, and must not treat it as new.
             history.recovered = Some(known && contiguous && !past);
         }
         Want::Page { since, reverse, .. } => {
@@ -210,7 +215,7 @@ pub(crate) fn assemble(want: Want, range: Range, facts: RoomFacts, found: Found)
     history
 }
 
-/// Whether `frames` are all of the room from `after` to `end`.
+/// Whether `frames` are all of the room's frames from `after` to `end`.
 fn is_contiguous(after: u64, frames: &[Arc<Frame>], end: u64) -> bool {
     let mut cursor = after;
     for frame in frames {
@@ -222,14 +227,15 @@ fn is_contiguous(after: u64, frames: &[Arc<Frame>], end: u64) -> bool {
     cursor >= end
 }
 
-/// A node's answer to another's `Request::History`.
+/// A node's reply to a peer's `Request::History`.
 ///
-/// Layout: `status u8 | lineage u64 | head u64 | last u64 | more u8 | (len u32, frame)*`; status 0 ends after itself.
+/// Layout: `status u8 | lineage u64 | head u64 | last u64 | more u8 | (len u32, frame)*`. Status 0 has no further
+/// fields.
 #[derive(Clone, Debug)]
 pub(crate) enum Reply {
-    /// The asked node owns the slot.
+    /// The node owns the slot and has read the range.
     Found(RoomFacts, Found),
-    /// It does not, or could not read.
+    /// The node does not own the slot, or its read failed.
     Unavailable,
 }
 
@@ -274,5 +280,5 @@ fn short(_: bytes::TryGetError) -> DecodeError {
     DecodeError::Truncated
 }
 
-/// Why a question has no answer: its owner could not be asked.
+/// The refusal for a request whose owner could not be reached.
 pub(crate) const UNREACHABLE: Refusal = Refusal::Overloaded { retry_ms: 500 };

@@ -1,68 +1,70 @@
-//! Sizes and times of a shard's slots, and what single rooms keep and show instead.
+//! Size limits and timeouts of a shard's slots, and per-room retention.
 //!
-//! Invariants: values only; whoever judges a room's past asks [`Limits::kept`] or [`Limits::open_to`] for it first.
+//! Invariant: code that needs a room's retention gets it from [`Limits::kept`] or [`Limits::open_to`], which apply the
+//! per-room settings.
 
 use std::{fmt::Debug, sync::Arc, time::Duration};
 
 use super::history::Want;
 use crate::room::RoomKey;
 
-/// How much of a room's past there is.
+/// The retention of a room's history.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Keep {
-    /// The newest so many frames; 0 = none.
+    /// The number of newest frames to retain; 0 for none.
     pub size: u32,
-    /// Those of this age at most.
+    /// The maximum age of a frame.
     pub ttl: Duration,
-    /// Those that were stamped at this time or later, Unix milliseconds: what was there before was deleted. 0 = nothing was.
+    /// Frames published before this time were deleted, in Unix milliseconds; 0 if the history was never deleted.
     pub since_ms: u64,
 }
 
 impl Keep {
-    /// When the oldest frame that counts was stamped, Unix milliseconds.
+    /// The earliest publish time that is still retained, in Unix milliseconds.
     pub(crate) fn oldest_ms(self, now_ms: u64) -> u64 {
         now_ms.saturating_sub(u64::try_from(self.ttl.as_millis()).unwrap_or(u64::MAX)).max(self.since_ms)
     }
 }
 
-/// Says what rooms keep, where they do not keep the same. Called for every publish: it must be cheap and never wait, and
-/// never say more than before.
+/// Provides per-room retention. It is called for every publish, so it must be cheap and never block. It must never
+/// return a longer retention for a room than it did before.
 pub trait Retention: Debug + Send + Sync {
-    /// What `room` keeps.
+    /// The history that `room` retains.
     fn keep(&self, room: &RoomKey) -> Keep;
 
-    /// What `room` shows of that, where it keeps more than it shows.
+    /// The part of the retained history that clients can request. The rest serves only session recovery.
     fn show(&self, room: &RoomKey) -> Keep {
         self.keep(room)
     }
 }
 
-/// Sizes and times of a shard's slots. Every one is a setting or a constant of `mesh.md` 6.
+/// Size limits and timeouts of a shard's slots.
 #[derive(Clone, Debug)]
 pub struct Limits {
-    /// Newest frames that a room keeps and shows.
+    /// The default number of frames in a room's history.
     pub history_size: u32,
-    /// Age beyond which it does not.
+    /// The default maximum age of a frame in a room's history.
     pub history_ttl: Duration,
-    /// Rooms that keep something else than the two say; `None` = there are none.
+    /// Per-room overrides of `history_size` and `history_ttl`, if there are any.
     pub retention: Option<Arc<dyn Retention>>,
     /// Frames of a room kept in memory.
     pub log_items: usize,
     /// Payload bytes of a room kept in memory.
     pub log_bytes: usize,
-    /// How long a publish or a join waits for an owner that cannot be reached.
+    /// How long a publish or a join waits for an unreachable owner.
     pub patience: Duration,
-    /// The same for a join that is `Want::Settled`: whoever gave the order waits little longer. A takeover takes less.
+    /// The timeout of a `Want::Settled` join. It is longer than a failover, and slightly shorter than the timeout of
+    /// the command that caused the join.
     pub settled: Duration,
-    /// How long interest outlives the last member.
+    /// How long a subscription outlives the room's last local member.
     pub linger: Duration,
-    /// How long a node that just started waits for others before it takes those it does not know for dead
-    /// (`semantics.md` 3, cold start); zero for one that has nobody to wait for.
+    /// How long a node that has just started waits for its peers before it treats unknown ones as dead. Zero for a node
+    /// without peers.
     pub cold: Duration,
-    /// How long members of a node that cannot be reached stay present.
+    /// The grace period for which the members of an unreachable node stay in presence lists.
     pub ghost: Duration,
-    /// A lineage that was begun without two of three votes takes no publishes while another one may go on elsewhere; it is
-    /// read all the same.
+    /// Whether an epoch that started without two of three votes refuses publishes while another epoch may be running
+    /// elsewhere. History stays readable.
     pub needs_quorum: bool,
 }
 
@@ -85,7 +87,7 @@ impl Default for Limits {
 }
 
 impl Limits {
-    /// What a room keeps.
+    /// The history that a room retains.
     pub(crate) fn kept(&self, room: &RoomKey) -> Keep {
         self.retention.as_ref().map_or_else(|| self.usual(), |retention| retention.keep(room))
     }
@@ -100,7 +102,7 @@ impl Limits {
         if want == Want::Settled { self.settled } else { self.patience }
     }
 
-    /// What of it an answer to `want` may be taken from.
+    /// The part of a room's history that the request `want` may read.
     pub(crate) fn open_to(&self, want: Want, room: &RoomKey) -> Keep {
         match (&self.retention, want) {
             (None, _) => self.usual(),

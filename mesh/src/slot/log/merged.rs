@@ -10,16 +10,18 @@ use crate::{
     },
 };
 
-/// The shard of origins that are not shards: an owner that brings another lineage its frames (`heal`).
+/// The reserved shard number in the origin of a merged frame, which a node resends from another epoch.
 pub(crate) const MERGED: u8 = u8::MAX;
 
-/// Who first published a merged frame, in two fields that an unstamped frame has no use for: the lineage that stays may have
-/// it already. An `oseq` counts the publishes of one shard of one life: 40 bits last for ever.
+/// Packs a merged frame's original origin into the epoch and offset fields, which a publish does not use yet. The
+/// target needs the origin to detect duplicates. An `oseq` counts the publishes of one shard in one incarnation, so 40
+/// bits suffice.
 fn pack(origin: Origin) -> (u64, u64) {
     (origin.generation, (origin.oseq << 24) | (u64::from(origin.node.0) << 8) | u64::from(origin.shard))
 }
 
-/// A stamped frame as something to publish in another lineage, with a name of who brings it.
+/// Converts a frame into a publish for another epoch, with the merging node as its origin. `past` marks it as history
+/// that must not be delivered again.
 pub(crate) fn brought(frame: &Frame, by: Life, oseq: u64, past: bool) -> Frame {
     let origin = Origin { node: by.node, generation: by.generation, shard: MERGED, oseq };
     let (lineage, n) = pack(frame.origin);
@@ -27,7 +29,7 @@ pub(crate) fn brought(frame: &Frame, by: Life, oseq: u64, past: bool) -> Frame {
     Frame { origin, lineage, term: 0, n, prev: 0, flags: frame.flags | FLAG_AGAIN | past, ..frame.clone() }
 }
 
-/// Reads `pack`'s fields.
+/// Reads the origin that `pack` stored in a frame.
 pub(super) fn unpack(frame: &Frame) -> Origin {
     let [.., high, low, shard] = frame.n.to_be_bytes();
     let node = NodeId(u16::from_be_bytes([high, low]));

@@ -1,6 +1,6 @@
-//! What a clean stop of a node that was alone writes down of a slot, and its bytes.
+//! The slot state that a standalone node saves at a graceful shutdown, and its encoding.
 //!
-//! Invariant: decoding is total; whatever it does not understand starts a new lineage, which is always true.
+//! Invariant: decoding never panics. Unreadable bytes start a new epoch, which is always safe.
 
 use std::collections::BTreeMap;
 
@@ -8,28 +8,28 @@ use bytes::{Buf, BufMut, Bytes, BytesMut};
 
 use crate::room::RoomKey;
 
-/// What survives a clean stop of a single node: the slot goes on where it was.
+/// The state that lets a standalone node continue a slot's epoch after a graceful shutdown.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Resume {
-    /// The slot's lineage.
+    /// The slot's epoch.
     pub lineage: u64,
-    /// Its head.
+    /// The slot's last offset.
     pub n: u64,
-    /// The last frame of every room that still had retained frames.
+    /// The last offset of every room that still had retained frames.
     pub rooms: BTreeMap<RoomKey, u64>,
-    /// Bound for all other rooms.
+    /// An upper bound of the last offset of all other rooms.
     pub watermark: u64,
 }
 
 impl Resume {
-    /// The bytes a clean stop writes: `lineage u64 | n u64 | watermark u64 | (len u16, room, last u64)*`, big-endian.
+    /// Encodes the state as `lineage u64 | n u64 | watermark u64 | (len u16, room, last u64)*`, big-endian.
     pub fn encode(&self) -> Bytes {
         let mut out = BytesMut::new();
         out.put_u64(self.lineage);
         out.put_u64(self.n);
         out.put_u64(self.watermark);
         for (room, last) in &self.rooms {
-            // Names are at most 256 bytes each (`interface.md` 1.1); a longer one would only lose its `last`.
+            // Namespace and room names have at most 256 bytes each. A longer key would only lose its `last`.
             let Ok(len) = u16::try_from(room.as_bytes().len()) else { continue };
             out.put_u16(len);
             out.put_slice(room.as_bytes());
@@ -38,9 +38,9 @@ impl Resume {
         out.freeze()
     }
 
-    /// Reads `encode`'s bytes; `None` if they are not that, and then the slot starts a new lineage.
+    /// Decodes the output of `encode`. Returns `None` for other bytes, and the slot then starts a new epoch.
     pub fn decode(mut bytes: Bytes) -> Option<Resume> {
-        // No lineage is zero: that is how the saved state of a cluster node begins.
+        // No epoch id is zero. A leading zero marks the saved state of a cluster node.
         let lineage = bytes.try_get_u64().ok().filter(|lineage| *lineage != 0)?;
         let n = bytes.try_get_u64().ok()?;
         let watermark = bytes.try_get_u64().ok()?;

@@ -1,7 +1,9 @@
-//! The newest frames of one room in memory: what most late joins are answered from.
+//! An in-memory cache of one room's newest frames, which serves most joins with history.
 //!
-//! Invariants: frames stand in rising `n`, each `prev` at or below the `n` before it (nothing is missing between the first
-//! and the last); at most `Limits` items, bytes and age are kept, the oldest going first.
+//! Invariants:
+//! - Frames are in rising offset order, and each `prev` is at or below the preceding offset, so none is missing between
+//!   the first and the last.
+//! - `Limits` bounds the count, bytes and age of the frames. The oldest are evicted first.
 
 use std::{collections::VecDeque, sync::Arc};
 
@@ -19,12 +21,12 @@ pub(crate) struct RoomLog {
 }
 
 impl RoomLog {
-    /// A log of nothing.
+    /// An empty log.
     pub(crate) const fn new() -> RoomLog {
         RoomLog { frames: VecDeque::new(), bytes: 0 }
     }
 
-    /// Keeps `frame`, which must follow the last one, and lets the oldest go beyond the limits.
+    /// Appends `frame`, which must follow the last one, and evicts the oldest frames beyond the limits.
     pub(crate) fn push(&mut self, frame: Arc<Frame>, limits: &Limits) {
         self.bytes += frame.payload.len();
         self.frames.push_back(frame);
@@ -33,29 +35,29 @@ impl RoomLog {
         }
     }
 
-    /// The newest frame's `n`.
+    /// The offset of the newest frame.
     pub(crate) fn last(&self) -> Option<u64> {
         self.frames.back().map(|frame| frame.n)
     }
 
-    /// Forgets frames stamped before `oldest_ms`.
+    /// Evicts the frames published before `oldest_ms`.
     pub(crate) fn expire(&mut self, oldest_ms: u64) {
         while self.frames.front().is_some_and(|frame| frame.time_ms < oldest_ms) {
             self.drop_oldest();
         }
     }
 
-    /// Forgets everything: the frames belong to another lineage now.
+    /// Removes all frames, as after a gap or a change of epoch.
     pub(crate) fn clear(&mut self) {
         *self = RoomLog::default();
     }
 
-    /// Whether every frame of the room after `after` is here (given that the newest is).
+    /// Whether the log holds every frame of the room after offset `after`, provided that it holds the newest.
     pub(crate) fn covers(&self, after: u64) -> bool {
         self.frames.front().is_some_and(|first| first.prev <= after)
     }
 
-    /// The position after which the newest `size` frames are, or 0 when fewer are here.
+    /// The offset just before the newest `size` frames, or 0 if the log holds fewer.
     pub(crate) fn floor(&self, size: u32) -> u64 {
         let at = self.frames.len().checked_sub(size as usize);
         at.and_then(|at| self.frames.get(at)).map_or(0, |frame| frame.n - 1)
@@ -75,7 +77,7 @@ impl RoomLog {
     }
 }
 
-/// The range from memory, if memory can prove that it is all there is or all that was asked for.
+/// Reads a range from memory. Returns `None` unless the log provably holds the whole range or all the requested frames.
 pub(crate) fn from_memory(log: &RoomLog, range: Range) -> Option<Found> {
     if range.is_empty() {
         return Some(Found::default());

@@ -1,6 +1,6 @@
-//! A set of this node's shards: where a room has members.
+//! A bit set of this node's shards, used to record where a room has members.
 //!
-//! Invariants: a node has at most 64 shards, so the set is one word and iterates in rising order.
+//! Invariant: a node has at most 64 shards, so the set is one word. It iterates in rising order.
 
 /// A set of this node's shards.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]

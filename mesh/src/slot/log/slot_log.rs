@@ -1,12 +1,16 @@
-//! What a node holds of one slot, as its owner or as its replica: order, rooms, what was published before, and the tail.
+//! The in-memory log of one slot on its owner or replica: offsets, rooms, deduplication state and the uncommitted tail.
 //!
-//! The tail are the frames that were stamped and, as far as this node knows, not shown to anybody yet. An owner that is alone
-//! has none: it shows what it stamps.
+//! The tail holds the frames that have an offset and, as far as this node knows, are not committed yet. An owner
+//! without a replica has no tail: it commits each frame at once.
 //!
-//! Invariants: `n` rises by one per stamped frame of the slot; a frame's `prev` is the room's last `n`, or, when the room
-//! was forgotten, a bound that is at least that (`watermark`); the tail is all of `shown < n`, in order; rooms, their logs
-//! and facts show nothing of the tail; interest is held only at the owner; a room with interest, with a frame in the tail or
-//! with a retained frame is never forgotten.
+//! Invariants:
+//! - The slot's offset rises by one per frame.
+//! - A frame's `prev` is the offset of the room's previous frame. If the room was evicted, it is an upper bound of that
+//!   offset (`watermark`).
+//! - The tail holds every frame above the commit offset, in order.
+//! - A room's log and its reported state include no frame of the tail.
+//! - Only the owner holds subscriptions.
+//! - A room with a subscriber, an uncommitted frame or a retained frame is never evicted.
 
 use std::{
     collections::{BTreeMap, HashMap, VecDeque},
@@ -44,30 +48,31 @@ use leases::Granted;
 pub(crate) use leases::Nodes;
 pub(crate) use room::BookRoom;
 
-/// Bytes and frames that may wait for the replica in one slot; beyond them publishes are refused as `overloaded`.
+/// The most bytes and frames that may wait for the replica's ack in one slot. Beyond either limit, publishes are
+/// refused as `overloaded`.
 const TAIL_BYTES_MAX: usize = 8 * 1024 * 1024;
 const TAIL_FRAMES_MAX: usize = 16_384;
-/// What a frame in the tail costs besides its payload.
+/// The bytes counted for each frame in the tail in addition to its payload.
 const TAIL_OVERHEAD: usize = 400;
-/// Memory keeps frames for five minutes at most; the store has the rest.
+/// Frames stay in memory for at most five minutes. Older ones are read from the store.
 const LOG_AGE_MS: u64 = 300_000;
 
-/// Who is told when a frame in the tail was shown.
+/// A publisher that is waiting for a frame in the tail to commit.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Waiter {
-    /// A shard of this node, until then.
+    /// A shard of this node, with its deadline.
     Here(Ask, Instant),
-    /// A publish of another node.
+    /// A publisher on another node.
     There { node: NodeId, shard: u8, oseq: u64 },
 }
 
-/// A frame of the tail.
+/// An uncommitted frame with its replication state.
 #[derive(Debug)]
 pub(crate) struct Tailed {
     pub(crate) frame: Arc<Frame>,
-    /// Bytes of the frames before it, counted from some earlier one.
+    /// The total size of the frames before this one, counted from an arbitrary earlier frame.
     pub(crate) start: usize,
-    /// As the replica gets it, and the term in which that was said.
+    /// The frame as encoded for the replica, and the term that this encoding names.
     pub(crate) keep: Bytes,
     pub(crate) said_in: TermId,
     pub(crate) waiting: SmallVec<[Waiter; 1]>,
@@ -79,67 +84,69 @@ impl Tailed {
     }
 }
 
-/// What a publish is judged by.
+/// The conditions under which the owner handles a publish.
 pub(crate) struct Rules<'a> {
     pub(crate) limits: &'a Limits,
-    /// Whether what is stamped now can be kept, or else how it is refused.
+    /// `Ok` if a new frame can be stored, or else the refusal to reply with.
     pub(crate) storage: Result<(), Refusal>,
-    /// Nobody else has to hold a frame before it is shown.
+    /// The slot has no replica to wait for, so frames commit at once.
     pub(crate) alone: bool,
-    /// The slot may have another owner one day, who has to recognise what was published.
+    /// Record the publish for deduplication, because the slot may get another owner.
     pub(crate) remember: bool,
     pub(crate) now: Instant,
     pub(crate) now_ms: u64,
 }
 
-/// What became of a publish.
+/// The result of appending a publish to the log.
 #[derive(Debug)]
 pub(crate) enum Verdict {
-    /// Give this frame to the room's members, then answer.
+    /// Committed at once. Deliver the frame to the room's members, then reply.
     Release(Arc<Frame>, Stamp),
-    /// It is stamped: show it to the replica, and answer when it was shown.
+    /// Appended to the tail. Replicate the frame, and reply when it commits.
     Kept(Stamp),
-    /// It was stamped before and is not shown yet: answer when it was.
+    /// A duplicate of an uncommitted frame. Reply when that frame commits.
     Waits(Stamp),
-    /// It was published before; only answer.
+    /// A duplicate of a committed frame. Only reply.
     Repeat(Stamp),
-    /// It is not stamped and never will be.
+    /// Refused. The publish has no offset and will never get one.
     Refuse(Refusal),
-    /// One that was sent before it never came: both must be sent again.
+    /// An earlier publish from the same origin has not arrived. The origin must resend both.
     Early,
-    /// It comes from a dead generation, or its answer is forgotten: there is nothing true to say.
+    /// The publish is from an earlier incarnation, or its result has expired, so no correct reply is possible.
     Ignore,
 }
 
-/// See the module.
+/// The in-memory log of one slot, as its owner or replica holds it.
 #[derive(Debug)]
 pub(crate) struct Book {
     pub(crate) rooms: HashMap<RoomKey, BookRoom>,
-    /// The term that stamps, or in which it was last heard of one that did.
+    /// The term in which offsets are assigned. On a replica, the term of the last owner that contacted it.
     pub(crate) term: TermId,
-    /// The last frame that was stamped.
+    /// The last offset that was assigned.
     pub(crate) n: u64,
-    /// The last one that was shown.
+    /// The commit offset: frames up to here are committed.
     pub(crate) shown: u64,
-    /// Bound on `last` of every room that is not remembered.
+    /// An upper bound of the last offset of every room that is not in `rooms`.
     pub(crate) watermark: u64,
     pub(crate) origins: Origins,
     pub(crate) ids: Ids,
     pub(crate) tail: VecDeque<Tailed>,
-    /// Which terms stamped what.
+    /// The first offset of each term.
     pub(crate) starts: Starts,
-    /// Frames up to here may have been shown to somebody who has gone over to another lineage by now, or will.
+    /// Frames up to this offset may have been delivered to clients that are, or will be, in another epoch. A merge must
+    /// not deliver them again.
     pub(crate) parted: u64,
-    /// Frames that were sent to another lineage first, and to which: who leads that knows whether they were shown there.
+    /// By offset: the other epoch to which a publish was sent first. Only that epoch's owner knows whether it was
+    /// delivered there.
     doubts: BTreeMap<u64, u64>,
-    /// As owner: who publishes volatile messages to its rooms and knows who wants them.
+    /// On the owner: the leases that let other nodes send a room's volatile messages directly to its subscribers.
     pub(crate) leases: BTreeMap<RoomKey, Granted>,
-    /// Rooms of whole namespaces that had somebody in them at the last sweep.
+    /// The number of namespace-wide rooms that had members at the last sweep.
     pub(crate) namespaces: usize,
 }
 
 impl Book {
-    /// A slot of which nothing is known but that it goes on behind `n`, a frame of the term `stamped`.
+    /// An empty log that continues after the given offset, which was assigned in the term `stamped`.
     pub(crate) fn new(term: TermId, n: u64, stamped: TermId) -> Book {
         Book {
             rooms: HashMap::new(),
@@ -158,7 +165,7 @@ impl Book {
         }
     }
 
-    /// A slot that goes on where a clean stop left it. Its rooms' frames are no newer than `newest_ms`.
+    /// Restores the log that a graceful shutdown saved. No frame of its rooms is newer than `newest_ms`.
     pub(crate) fn resume(from: Resume, newest_ms: u64) -> Book {
         let term = TermId { number: 1, lineage: from.lineage };
         let rooms = from.rooms.into_iter();
@@ -167,32 +174,33 @@ impl Book {
         Book { rooms: rooms.collect(), watermark: from.watermark, ..Book::new(term, from.n, term) }
     }
 
-    /// What a clean stop has to write down.
+    /// The state to save at a graceful shutdown.
     pub(crate) fn to_resume(&self) -> Resume {
         let rooms = self.rooms.iter().filter(|(_, room)| room.last > self.watermark);
         let rooms: BTreeMap<RoomKey, u64> = rooms.map(|(key, room)| (key.clone(), room.last)).collect();
         Resume { lineage: self.term.lineage, n: self.n, rooms, watermark: self.watermark }
     }
 
-    /// The room, remembered from now on. This copies the key, so code that runs for every frame looks in `rooms` first.
+    /// Returns the room, and creates it if needed. This copies the key, so code that runs for every frame looks in
+    /// `rooms` first.
     pub(crate) fn room(&mut self, key: &RoomKey) -> &mut BookRoom {
         let last = self.watermark;
         self.rooms.entry(key.detached()).or_insert_with(|| BookRoom { last, stamped: last, ..BookRoom::default() })
     }
 
-    /// The facts answers about `room` are judged by.
+    /// The epoch, the commit offset and the room's last offset, against which history requests are evaluated.
     pub(crate) fn facts(&self, key: &RoomKey) -> RoomFacts {
         let last = self.rooms.get(key).map_or(self.watermark, |room| room.last);
         RoomFacts { lineage: self.term.lineage, head: self.shown, last }
     }
 
-    /// This node stamps in `term` from here on.
+    /// Starts assigning offsets in `term`.
     pub(crate) fn begin(&mut self, term: TermId) {
         self.term = term;
         self.starts.note(self.n + 1, term);
     }
 
-    /// Stamps a publish, unless it was answered before or cannot be kept.
+    /// Assigns an offset to a publish, unless it is a duplicate, is out of order or cannot be stored.
     pub(crate) fn publish(&mut self, mut frame: Frame, is_new: bool, rules: &Rules<'_>) -> Verdict {
         let origin = frame.origin;
         if !is_new {
@@ -201,7 +209,7 @@ impl Book {
                 Seen::Answered(Ok(stamp)) => return self.repeat(stamp),
                 Seen::Answered(Err(why)) => return Verdict::Refuse(why),
                 Seen::Early => return Verdict::Early,
-                // Brought before, by the same life.
+                // The same incarnation has already merged this frame.
                 Seen::Stale if origin.shard == MERGED => return Verdict::Repeat(Stamp { lineage: 0, n: 0 }),
                 Seen::Stale => {
                     let stamp = self.origins.stamped(origin);
@@ -211,7 +219,7 @@ impl Book {
         }
         let brought = origin.shard == MERGED;
         if brought {
-            // It is stamped under its true name, by which whoever has it, too, knows it.
+            // Restore the merged frame's original origin so that deduplication recognizes it.
             frame.origin = unpack(&frame);
         }
         let again = frame.is_again().then_some(frame.origin);
@@ -220,12 +228,12 @@ impl Book {
             return self.repeat(stamp);
         }
         let elsewhere = Some(frame.lineage).filter(|_| !brought && self.was_sent_elsewhere(&frame));
-        // Whoever it was sent to before may have shown it.
+        // The owner that received the publish first may have delivered it.
         frame.flags |= elsewhere.map_or(0, |_| FLAG_PAST);
         let verdict = self.stamp(frame, brought, rules);
         self.doubt(elsewhere, &verdict);
         if is_new && !rules.remember {
-            // Nobody will ever have to recognise it.
+            // A standalone node never receives this publish again.
             return verdict;
         }
         match &verdict {
@@ -235,7 +243,7 @@ impl Book {
                     self.origins.record_again(origin, *stamp, rules.now);
                 }
             }
-            // What another lineage brings is brought again.
+            // Do not record the refusal: the merging node resends the frame until it is accepted.
             Verdict::Refuse(_) if brought => {}
             Verdict::Refuse(why) => self.origins.record(origin, Err(*why), rules.now),
             Verdict::Early | Verdict::Ignore => {}
@@ -244,7 +252,7 @@ impl Book {
     }
 
     fn repeat(&self, stamp: Stamp) -> Verdict {
-        // What another lineage stamped and this one knows of was shown there.
+        // A known position from another epoch was committed in that epoch.
         let waits = stamp.lineage == self.term.lineage && stamp.n > self.shown;
         if waits { Verdict::Waits(stamp) } else { Verdict::Repeat(stamp) }
     }
@@ -262,7 +270,7 @@ impl Book {
             return self.repeat(stamp);
         }
         match storage {
-            // What is brought was taken before, and whoever brings it comes over.
+            // A merged frame was already accepted once, and its sender is joining this epoch, so it needs no quorum.
             Err(Refusal::NoQuorum) if brought => {}
             Err(refusal) => return Verdict::Refuse(refusal),
             Ok(()) => {}
@@ -279,7 +287,7 @@ impl Book {
         (frame.n, frame.prev) = (stamp.n, std::mem::replace(&mut room.stamped, stamp.n));
         let frame = Arc::new(frame);
         if alone && self.tail.is_empty() {
-            // Without a history only another owner would read it again.
+            // In a room without history, only a later owner would read the frame again.
             let is_read = rules.remember || rules.limits.kept(&frame.room).size > 0;
             self.show(&frame, is_read.then_some(rules.limits), now_ms);
             return Verdict::Release(frame, stamp);
@@ -293,12 +301,12 @@ impl Book {
         self.tail.push_back(Tailed { frame, start, keep, said_in, waiting: SmallVec::new() });
     }
 
-    /// What the tail weighs.
+    /// The size of the tail in bytes, including overhead.
     pub(crate) fn tail_bytes(&self) -> usize {
         self.tail.front().zip(self.tail.back()).map_or(0, |(first, last)| last.end() - first.start)
     }
 
-    /// As replica: keeps the owner's next frame; `false` if another one comes first.
+    /// On the replica: appends the owner's next frame. Returns `false` if the frame does not have the next offset.
     pub(crate) fn take(&mut self, frame: Frame, keep: Bytes, said_in: TermId) -> bool {
         let next = frame.n == self.n + 1;
         if next {
@@ -309,7 +317,7 @@ impl Book {
         next
     }
 
-    /// `waiter` is told when the frame `n`, which is in the tail, was shown.
+    /// Registers `waiter` for a reply when the uncommitted frame at the given offset commits.
     pub(crate) fn wait(&mut self, n: u64, waiter: Waiter) {
         let at = n.checked_sub(self.shown + 1).and_then(|at| usize::try_from(at).ok());
         if let Some(tailed) = at.and_then(|at| self.tail.get_mut(at))
@@ -319,7 +327,7 @@ impl Book {
         }
     }
 
-    /// Those of this node who waited too long: they are told that nothing is known.
+    /// Removes and returns the local waiters whose deadline has passed. The outcome of their publishes is unknown.
     pub(crate) fn overdue(&mut self, now: Instant) -> Vec<Ask> {
         let mut overdue = Vec::new();
         for tailed in &mut self.tail {
@@ -334,13 +342,13 @@ impl Book {
         overdue
     }
 
-    /// The frames of the tail behind `n`.
+    /// The uncommitted frames after the given offset.
     pub(crate) fn behind(&mut self, n: u64) -> impl Iterator<Item = &mut Tailed> {
         let skip = usize::try_from(n.saturating_sub(self.shown)).unwrap_or(usize::MAX);
         self.tail.iter_mut().skip(skip)
     }
 
-    /// The next frame of the tail is shown, if it is one up to `upto`.
+    /// Commits and returns the first frame of the tail, if its offset is at most `upto`.
     pub(crate) fn show_next(&mut self, upto: u64, limits: &Limits, now_ms: u64) -> Option<Tailed> {
         if self.tail.front()?.frame.n > upto {
             return None;
@@ -350,11 +358,11 @@ impl Book {
         Some(tailed)
     }
 
-    /// The room's log keeps the frame within these `limits`; without any it keeps nothing.
+    /// Commits a frame and adds it to the room's log within `limits`. With `None`, the room's log is cleared instead.
     fn show(&mut self, frame: &Arc<Frame>, limits: Option<&Limits>, now_ms: u64) {
         self.shown = frame.n;
         let room = if let Some(room) = self.rooms.get_mut(&frame.room) { room } else { self.room(&frame.room) };
-        // A copy may have been told of the room when this frame was already in it.
+        // A backfill page may already have added this frame to the replica's room.
         if frame.n > room.last {
             (room.last, room.newest_ms) = (frame.n, now_ms);
             room.stamped = room.stamped.max(frame.n);
@@ -365,7 +373,7 @@ impl Book {
         }
     }
 
-    /// Forgets what is past retention.
+    /// Evicts frames, rooms, leases and deduplication entries that have expired.
     pub(crate) fn sweep(&mut self, limits: &Limits, now: Instant, now_ms: u64) {
         self.ids.expire(now);
         self.origins.expire(now);

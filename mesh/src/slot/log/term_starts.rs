@@ -1,23 +1,24 @@
-//! Which terms stamped which frames of a slot: two books that agree on the term of a frame agree on all before it.
+//! The first offset of each term in a slot's log, like Kafka's leader epoch cache.
 //!
-//! An owner takes the whole log before it stamps, so the first `n` of each term says it for every frame
-//! (`docs/explanation/one-slot.md`).
+//! An owner has the whole log before it assigns an offset. So, as with Raft's log matching, two logs that agree on the
+//! term of a frame agree on all earlier frames.
 //!
-//! Invariant: the first numbers rise; only the newest [`MAX`] terms are remembered, and what is older is known to nobody.
+//! Invariant: the first offsets rise. Only the newest [`MAX`] terms are remembered, and the terms of older frames are
+//! unknown.
 
 use std::collections::VecDeque;
 
 use crate::wire::triple::{Known, TermId};
 
-/// Terms whose beginnings are remembered; a copy that ends before all of them is made anew.
+/// The number of terms remembered. A replica whose log ends before all of them is backfilled from scratch.
 const MAX: usize = 64;
 
-/// See the module.
+/// The first offset of each recent term, oldest first.
 #[derive(Debug)]
 pub(crate) struct Starts(VecDeque<(u64, TermId)>);
 
 impl Starts {
-    /// Everything so far is of one term.
+    /// A log whose frames so far all belong to `term`.
     pub(crate) fn new(term: TermId) -> Starts {
         Starts(VecDeque::from([(0, term)]))
     }
@@ -31,17 +32,17 @@ impl Starts {
         starts
     }
 
-    /// What another node's book says.
+    /// Wraps the list that another node sent.
     pub(crate) fn told(starts: Vec<(u64, TermId)>) -> Starts {
         Starts(starts.into())
     }
 
-    /// The term that stamped `n`, as far as it is remembered.
+    /// The term in which offset `n` was assigned, if it is still remembered.
     pub(crate) fn of(&self, n: u64) -> Option<TermId> {
         self.0.iter().rev().find(|(first, _)| *first <= n).map(|(_, term)| *term)
     }
 
-    /// `term` stamps from `n` on, unless it did before.
+    /// Records that `term` starts at offset `n`, unless it is already the latest term.
     pub(crate) fn note(&mut self, n: u64, term: TermId) {
         if self.0.back().is_none_or(|(_, last)| *last != term) {
             self.0.push_back((n, term));
@@ -51,20 +52,20 @@ impl Starts {
         }
     }
 
-    /// What was stamped from `n` on is of `term` now.
+    /// Reassigns all offsets from `n` on to `term`.
     pub(crate) fn begin_again(&mut self, n: u64, term: TermId) {
         self.0.retain(|(first, _)| *first < n);
         self.note(n, term);
     }
 
-    /// Whether `known` says of every frame up to `end` who stamped it: the slot began with nothing, no term since was forgotten, and
-    /// there is room for all lineages.
+    /// Whether `known` accounts for every frame up to `end`: the slot started empty, no term was evicted since, and all
+    /// epochs fit in the list.
     pub(crate) fn know_all(&self, end: u64) -> bool {
         let nobody = self.0.get(1).map_or(end, |(first, _)| first.saturating_sub(1));
         self.0.front() == Some(&(0, TermId::default())) && nobody == 0 && self.known(end).last() == Some(&(0, 0))
     }
 
-    /// What a book that ends with `end` has of which lineages.
+    /// The last offset of each recent epoch, for a log that ends at `end`.
     pub(crate) fn known(&self, end: u64) -> Known {
         let mut known: Vec<(u64, u64)> = Vec::new();
         let ends = self.0.iter().skip(1).map(|(first, _)| first.saturating_sub(1)).chain([end]);
@@ -80,12 +81,12 @@ impl Starts {
         newest
     }
 
-    /// The first `n` of each term.
+    /// The first offset of each term.
     pub(crate) fn iter(&self) -> impl Iterator<Item = (u64, TermId)> {
         self.0.iter().copied()
     }
 
-    /// For a copy that begins behind `fence`: what its owner remembers of terms before that.
+    /// Replaces the terms up to `fence` with the owner's list, for a replica whose log starts after `fence`.
     pub(crate) fn recall(&mut self, starts: &[(u64, TermId)], fence: u64) {
         let newer: Vec<(u64, TermId)> = self.iter().filter(|(n, _)| *n > fence).collect();
         let older = starts.iter().copied().filter(|(n, _)| *n <= fence);

@@ -1,12 +1,15 @@
-//! Two lineages of one slot meet: one stays, and the owner of the other brings it what it stamped before it steps down.
+//! Merges two epochs of one slot after a partition. One epoch wins, and the owner of the other sends it its frames and
+//! then steps down.
 //!
-//! Who gives way asks (`Say::Yield`); who stays raises its term above the other's, so that it can be followed, and says
-//! `Say::Welcome`. What was stamped in the lineage that ends is published to the one that stays like any other message, as of
-//! an origin of its own: each once, in order, at the time it had. Members of the side that stays get it as something new;
-//! members of the other are told of the new epoch.
+//! The losing owner sends `Say::Yield`. The winner raises its term above the loser's, so that the loser can enter it,
+//! and replies with `Say::Welcome`. The loser then publishes its frames to the winner under a reserved origin: each
+//! once, in order, with its original time. Members on the winning side receive them as new messages. Members on the
+//! losing side are notified of the new epoch.
 //!
-//! Invariants: nobody leaves a lineage with frames that the other lacks, also those of lineages that ended before; who gives way neither stamps nor shows; both sides
-//! judge alike who stays (`Term::outranks`), by what the question says and not by what was heard before.
+//! Invariants:
+//! - No node leaves an epoch while it holds frames that the other epoch lacks, including frames of earlier epochs.
+//! - An owner that is merging neither assigns offsets nor commits.
+//! - Both sides pick the same winner (`Term::outranks`), from the terms in the request and not from earlier messages.
 
 use std::collections::{BTreeMap, HashSet, VecDeque};
 
@@ -23,32 +26,32 @@ use crate::{
     },
 };
 
-/// For how long an owner surely knows what was sent to it more than once (`dedupe.rs` remembers a little longer).
+/// How long an owner is certain to recognize a resent publish. Slightly shorter than `AGAIN_WINDOW`.
 const SETTLED_MS: u64 = 540_000;
-/// Frames that are on their way at a time.
+/// The most frames that a merge has in flight.
 const WINDOW: usize = 256;
-/// Payload bytes that are on their way at a time; one frame of any size may be.
+/// The most payload bytes that a merge has in flight. A single frame may exceed this.
 const WINDOW_BYTES: usize = 512 * 1024;
 
-/// What is brought to the lineage that stays.
+/// The state of sending this node's frames to the owner of the winning epoch.
 #[derive(Debug)]
 pub(crate) struct Merge {
     into: Term,
-    /// What it has already.
+    /// The frames that the target already has, as the last offset of each epoch.
     known: Known,
-    /// And these, each a lineage and a number, where its book does not say it.
+    /// Further frames that the target has, as (epoch, offset), found by scanning its disk.
     places: HashSet<(u64, u64)>,
-    /// The name before the first that is brought.
+    /// The `oseq` before that of the first merged frame.
     base: u64,
     /// How many frames were read so far.
     read: u64,
-    /// Where the store is read on; `None` = it was read to its end.
+    /// The cursor of the store scan; `None` once the scan is complete.
     after: Option<u64>,
     reading: bool,
     waiting: VecDeque<Frame>,
-    /// Sent and not answered, by `oseq`.
+    /// Frames that were sent and not yet acked, by `oseq`.
     sent: BTreeMap<u64, Frame>,
-    /// The last one that was answered at the last look.
+    /// The number of queued and unacked frames at the last tick. No change means that the merge has stalled.
     looked: usize,
 }
 
@@ -73,7 +76,7 @@ impl Merge {
         known || self.places.contains(&(frame.lineage, frame.n))
     }
 
-    /// A later term of the lineage that it brings frames to has another owner.
+    /// Whether `term` is a later term of the target epoch with a different owner.
     pub(crate) fn is_led_elsewhere(&self, term: &Term) -> bool {
         let later = self.into.id.lineage == term.id.lineage && self.into.id.number < term.id.number;
         later && self.into.triple.owner != term.triple.owner
@@ -139,7 +142,7 @@ impl Merge {
 
         let (parted, settled, inherited) = match book {
             Some(book) => (book.parted, book.settled_by(self.into.id.lineage), book.inherited()),
-            // A replica's disk: whoever was shown that may be anywhere.
+            // These frames are from a former copy on disk, so clients in any epoch may have received them.
             None => (u64::MAX, HashSet::new(), Vec::new()),
         };
 
@@ -149,7 +152,7 @@ impl Merge {
             self.after = Some(next).filter(|next| *next != 0);
             let last = if next == 0 { inherited } else { Vec::new() };
             for frame in frames.into_iter().chain(last) {
-                // Counted whether it is brought or not: whoever it is brought to, it has one name.
+                // Count skipped frames too, so that a frame has the same `oseq` for every target.
                 self.read += 1;
                 let (n, kept) = (frame.n, limits.kept(&frame.room));
                 if self.is_there(&frame) || kept.size == 0 || frame.time_ms < kept.oldest_ms(now_ms) {

@@ -1,8 +1,10 @@
-//! Ghosts: members of a node that cannot be reached. They stay present for a while, since a cut often heals, and nobody is
-//! told of a coming and going that was none (`mesh.md` h).
+//! The presence grace period: members of an unreachable node stay listed for a while, so that a short partition causes
+//! no leave and join events.
 //!
-//! Invariants: only the owner lets ghosts go, so everybody sees it in one order; a node that is back is asked for
-//! its members, and another process of it has none of them; who has ghosts in sight says so (`Roster::partial`).
+//! Invariants:
+//! - Only the owner removes members whose grace period has ended, so all nodes see the same order.
+//! - A node that reconnects is queried for its members. A new incarnation has none of the old members.
+//! - A list with members in their grace period is reported as partial (`Roster::partial`).
 
 use std::{collections::BTreeSet, time::Instant};
 
@@ -10,28 +12,28 @@ use super::{Effect, Member, Presence};
 use crate::{NodeId, room::RoomKey, wire::presence::Said};
 
 impl Presence {
-    /// The members of this node are ghosts from now on, and have all the time that ghosts have: what was before is over.
+    /// Starts a full grace period for the members of `node`, replacing any running one.
     pub(super) fn haunt(&mut self, node: NodeId, now: Instant) {
         self.ghosts.insert(node, now + self.ghost);
     }
 
-    /// So are those of a node that has not spoken, unless they are already and it is not in the view: then it is not slow but
-    /// gone, and slots that change hands keep nobody alive.
+    /// Starts the grace period for a node that has not reported its members. A running period is not extended for a
+    /// node outside the view, so that moving slots cannot keep a dead node's members listed.
     pub(super) fn begin_haunting(&mut self, node: NodeId, now: Instant) {
         if self.here.contains(&node) || !self.ghosts.contains_key(&node) {
             self.haunt(node, now);
         }
     }
 
-    /// So are those of nodes that are in the view no more, whether or not their links were seen to break.
+    /// Starts the grace period for the nodes that left the view, even if their links still seem to be up.
     pub(super) fn handle_members(&mut self, here: BTreeSet<NodeId>, now: Instant) {
         let before = std::mem::replace(&mut self.here, here);
         let gone: Vec<NodeId> = before.difference(&self.here).filter(|node| **node != self.me).copied().collect();
         gone.into_iter().for_each(|node| self.haunt(node, now));
     }
 
-    /// The node can be reached again: it is asked about the rooms where its members are ghosts. It may have none there any
-    /// more, and then it would not speak of them by itself; or not know yet that we own them, and then it will.
+    /// Queries a reconnected node about the rooms in which its members are unconfirmed. If it has no members left in
+    /// such a room, it would not report that unprompted.
     pub(super) fn ask_ghosts(&mut self, node: NodeId) {
         let me = self.me;
         let owned = self.rolls.iter().filter(|(_, roll)| roll.owner == Some(me));
@@ -41,7 +43,7 @@ impl Presence {
         }
     }
 
-    /// The process that `node` is now: another one than before has none of its members.
+    /// Records the generation of `node`. If the node has restarted, removes the members of its previous incarnation.
     pub(super) fn handle_generation(&mut self, node: NodeId, generation: u64) {
         let before = self.generations.insert(node, generation);
         if before.is_some_and(|before| before != generation) {
@@ -50,8 +52,8 @@ impl Presence {
         }
     }
 
-    /// A node believes that another owns the room: what it does there from now on is not said to us, until it believes in us
-    /// again and says everything.
+    /// Handles a node's notice that it now reports to another owner. Its members enter their grace period here until it
+    /// resends them.
     pub(super) fn handle_elsewhere(&mut self, node: NodeId, room: &RoomKey, now: Instant) {
         let me = self.me;
         let Some(roll) = self.rolls.get_mut(room).filter(|roll| roll.owner == Some(me)) else { return };
@@ -64,16 +66,16 @@ impl Presence {
         self.forget_if_unused(room);
     }
 
-    /// Tells a node of one of its own members, as a change that is none: it says again whom it has in the room, if anybody.
+    /// Prompts a node to resend its members of a room, by sending it an out-of-sequence change about one of them.
     pub(super) fn ask_about(&mut self, node: NodeId, room: &RoomKey, Member { id, body }: &Member) {
         let said = Said::Change { seq: 0, node: node.0, id: id.as_bytes(), body: Some(body.as_bytes()) };
         self.effects.push_back(Effect::Send { to: node, room: room.clone(), bytes: said.encode(room) });
     }
 
-    /// Ghosts whose time is over leave.
+    /// Removes the members whose grace period has ended.
     pub(super) fn lay_ghosts(&mut self, now: Instant) {
         if self.settle_at.is_some() {
-            // They may be vouched for by then.
+            // Their nodes may still confirm them while the lists are withheld.
             return;
         }
         let over: Vec<NodeId> = self.ghosts.iter().filter(|(_, at)| **at <= now).map(|(node, _)| *node).collect();
@@ -83,8 +85,8 @@ impl Presence {
         }
     }
 
-    /// A node says, with its own members, ghosts that it lists: a new owner takes those over that it may not know. Who has
-    /// spoken for itself needs nobody's word.
+    /// On a new owner: lists the members of unreachable nodes that another subscriber passed on. Nodes that have
+    /// reported their own members are skipped.
     pub(super) fn adopt_ghosts(&mut self, room: &RoomKey, members: Vec<(NodeId, Member)>) {
         if self.settle_at.is_none() {
             return;
@@ -92,13 +94,13 @@ impl Presence {
         for (node, member) in members {
             let spoke = self.knows(node, room);
             if node != self.me && !spoke && self.ghosts.contains_key(&node) {
-                // What does not fit is not listed; it cannot be told.
+                // If the list is full, skip the member. Its node is unreachable and cannot be notified.
                 let _ = self.list(room, node, member);
             }
         }
     }
 
-    /// Members of `node` leave wherever it has not vouched for them, or (`all`) everywhere.
+    /// Removes the members of `node` from the rooms in which it has not confirmed them, or from every room if `all`.
     fn dismiss_members(&mut self, node: NodeId, all: bool) {
         let me = self.me;
         let owned = self.rolls.iter().filter(|(_, roll)| roll.owner == Some(me));

@@ -1,7 +1,10 @@
-//! The owner's side: it lists what the nodes say, numbers every change, and tells those who should know.
+//! Presence on the owner: lists the members that nodes report, gives each change a sequence number, and sends it to the
+//! subscribers.
 //!
-//! Invariants: every change of a list goes through `number`; a node that is owed the whole list is told of no changes
-//! before it has got it; nobody gets a list while the owner waits for others to speak (`settle_at`).
+//! Invariants:
+//! - Every change of a list goes through `Presence::number`.
+//! - A node that is waiting for the full list receives no changes before it.
+//! - No list is sent while the owner waits for nodes to resend their members (`settle_at`).
 
 use std::time::Instant;
 
@@ -19,7 +22,7 @@ use crate::{
 };
 
 impl Presence {
-    /// A follower's member, at the owner.
+    /// Lists a subscriber's new member. Returns `false` if that node must first send all its members.
     pub(super) fn handle_enter(&mut self, from: NodeId, room: &RoomKey, member: Member) -> bool {
         if !self.knows(from, room) {
             return false;
@@ -31,7 +34,7 @@ impl Presence {
         true
     }
 
-    /// A follower's member left, at the owner.
+    /// Removes a subscriber's member. Returns `false` if that node must first send all its members.
     pub(super) fn handle_depart(&mut self, from: NodeId, room: &RoomKey, id: &ByteString) -> bool {
         if !self.knows(from, room) {
             return false;
@@ -43,7 +46,7 @@ impl Presence {
         true
     }
 
-    /// A node without members of the room is told of no changes any more.
+    /// Stops sending changes to a node that has no members left in the room.
     fn dismiss(&mut self, node: NodeId, room: &RoomKey) {
         if let Some(roll) = self.rolls.get_mut(room)
             && roll.ids_of(node).is_empty()
@@ -54,7 +57,7 @@ impl Presence {
         self.forget_if_unused(room);
     }
 
-    /// The members of a follower, at the owner, are exactly these when the last part is there.
+    /// Handles one part of a subscriber's members, and replaces its listed members when the last part arrives.
     pub(super) fn handle_mine(&mut self, from: NodeId, room: &RoomKey, part: Parted, now: Instant) -> bool {
         let me = self.me;
         let Some(roll) = self.rolls.get_mut(room).filter(|roll| roll.owner == Some(me)) else { return false };
@@ -82,7 +85,7 @@ impl Presence {
         true
     }
 
-    /// What a new owner lists of its own node is exactly its own.
+    /// On a new owner: makes the list's entries for this node match its actual members.
     pub(super) fn vouch_for_own(&mut self, room: &RoomKey) {
         let me = self.me;
         let Some(roll) = self.rolls.get(room) else { return };
@@ -91,13 +94,13 @@ impl Presence {
             self.unlist(room, &id);
         }
         for member in own {
-            // What does not fit any more is not listed; its connection is a member of the room all the same.
+            // If the list is full, the socket stays in the room but is not listed.
             let _ = self.list(room, me, member);
         }
     }
 
-    /// Words of this node about what we own may not have arrived. It is asked to say everything again; what it has nothing
-    /// to say about by the time we settle has no members there any more.
+    /// Requests that `node` resend its members in the selected slots, because its messages may have been lost. Members
+    /// that it has not confirmed after `SETTLE` enter their grace period.
     pub(super) fn doubt(&mut self, node: NodeId, meant: impl Fn(u16) -> bool, now: Instant) {
         let me = self.me;
         let owned = self.rolls.iter_mut().filter(|(room, roll)| roll.owner == Some(me) && meant(room.slot()));
@@ -111,8 +114,8 @@ impl Presence {
         }
     }
 
-    /// Everybody had time to speak, and the lists go out. Members of whoever did not are ghosts from here on: it may only be
-    /// slow to see who the owner is.
+    /// Ends the wait for nodes to resend their members, and sends the lists. Unconfirmed members enter their grace
+    /// period, because their node may only be slow to learn of the new owner.
     pub(super) fn settle(&mut self, now: Instant) {
         let me = self.me;
         let owned = self.rolls.iter().filter(|(_, roll)| roll.owner == Some(me));
@@ -128,7 +131,7 @@ impl Presence {
         }
     }
 
-    /// Lists a member at the owner and tells everybody who should know.
+    /// Adds a member to the list and notifies the subscribers and the local members.
     pub(super) fn list(&mut self, room: &RoomKey, node: NodeId, member: Member) -> Result<(), Crowded> {
         let Some(roll) = self.rolls.get_mut(room) else { return Ok(()) };
         let change = Change { member, joined: true };
@@ -145,7 +148,7 @@ impl Presence {
         self.number(room, node, Change { member, joined: false });
     }
 
-    /// Makes a change at the owner: it gets its number, and everybody is told.
+    /// Applies a change with the next sequence number, and notifies the subscribers and the local members.
     pub(super) fn number(&mut self, room: &RoomKey, node: NodeId, change: Change) {
         let Some(roll) = self.rolls.get_mut(room) else { return };
         roll.seq += 1;
@@ -153,7 +156,7 @@ impl Presence {
         let Member { id, body } = &change.member;
         let body = change.joined.then(|| body.as_bytes().as_ref());
         let bytes = Said::Change { seq: roll.seq, node: node.0, id: id.as_bytes(), body }.encode(room);
-        // Who is owed the list gets the change with it.
+        // Nodes that are waiting for the full list receive the change as part of it.
         for to in roll.nodes.difference(&roll.owed) {
             self.effects.push_back(Effect::Send { to: *to, room: room.clone(), bytes: bytes.clone() });
         }
@@ -163,7 +166,7 @@ impl Presence {
         }
     }
 
-    /// Sends the list to those who said their members, once the owner knows everybody.
+    /// Sends the full list to the nodes that are waiting for it, unless the lists are still withheld.
     fn pay(&mut self, room: &RoomKey) {
         if self.settle_at.is_some() {
             return;
@@ -190,7 +193,7 @@ impl Presence {
         self.rolls.get(room).is_some_and(|roll| roll.owner == Some(self.me))
     }
 
-    /// Whether this node owns the room and `node` said all its members of it.
+    /// Whether this node owns the room and `node` has sent all its members of it.
     pub(super) fn knows(&self, node: NodeId, room: &RoomKey) -> bool {
         self.is_owner(room) && self.rolls.get(room).is_some_and(|roll| roll.nodes.contains(&node))
     }

@@ -1,7 +1,9 @@
-//! A whole roll on its way between two nodes: in parts, since a control message is small.
+//! Splits a full member list into parts that fit in control messages, and reassembles it.
 //!
-//! Invariants: parts of one roll follow each other in their lane, the first and the last marked; a roll that begins anew
-//! forgets the unfinished one; what is kept of an unfinished roll is bounded as the roll itself is.
+//! Invariants:
+//! - The parts of one list are consecutive in their lane, and the first and the last are flagged.
+//! - A new first part discards the unfinished list.
+//! - An unfinished list has the same member limit as a complete one.
 //!
 //! Layout of a part's members, big-endian: `(node u16 | id len u16 | body len u16 | id | body)*`.
 
@@ -16,10 +18,10 @@ use crate::{
     wire::{message::DecodeError, presence::Part},
 };
 
-/// Bytes of one part: well below what a control message may have.
+/// The size limit of one part, well below that of a control message.
 const PART_BYTES: usize = 32 * 1024;
 
-/// One part, read.
+/// One decoded part of a member list.
 #[derive(Debug)]
 pub(super) struct Parted {
     first: bool,
@@ -28,7 +30,7 @@ pub(super) struct Parted {
 }
 
 impl Parted {
-    /// Reads a part's members.
+    /// Decodes a part's members.
     pub(super) fn decode(Part { first, last, members }: Part<'_>) -> Result<Parted, DecodeError> {
         let mut bytes = Bytes::copy_from_slice(members);
         let mut members = Vec::new();
@@ -43,7 +45,7 @@ impl Parted {
     }
 }
 
-/// Asserts that members have one form: what is read of a part is what is said of it again.
+/// Fuzz target: checks that decoded members encode to the same bytes.
 #[cfg(fuzzing)]
 pub(crate) fn assert_one_form(members: &[u8]) {
     let Ok(part) = Parted::decode(Part { first: true, last: true, members }) else { return };
@@ -51,14 +53,14 @@ pub(crate) fn assert_one_form(members: &[u8]) {
     assert_eq!(again.concat(), members);
 }
 
-/// The messages that say `members`, each made by `encode` of one part.
+/// Splits `members` into parts and encodes each with `encode`.
 pub(super) fn in_parts(
     members: impl Iterator<Item = (NodeId, Member)>,
     encode: impl Fn(Part<'_>) -> Bytes,
 ) -> Vec<Bytes> {
     let mut parts: Vec<Vec<u8>> = vec![Vec::new()];
     for (node, Member { id, body }) in members {
-        // Both are far shorter: ids have 20 bytes, bodies little more than the kilobyte of `info`.
+        // Both always fit: ids have 20 bytes, and bodies little more than the kilobyte allowed for `info`.
         let (Ok(id_len), Ok(body_len)) = (u16::try_from(id.len()), u16::try_from(body.len())) else { continue };
         if parts.last().is_some_and(|part| part.len() + id.len() + body.len() > PART_BYTES) {
             parts.push(Vec::new());
@@ -75,18 +77,18 @@ pub(super) fn in_parts(
     parts.iter().enumerate().map(encode).collect()
 }
 
-/// Rolls that have not arrived whole, by who sends them.
+/// Partly received member lists, by sender.
 #[derive(Debug, Default)]
 pub(super) struct Incoming(BTreeMap<NodeId, Vec<(NodeId, Member)>>);
 
 impl Incoming {
-    /// Adds a part; the whole roll with its last one.
+    /// Adds a part, and returns the whole list if it was the last.
     pub(super) fn add(&mut self, from: NodeId, part: Parted) -> Option<Vec<(NodeId, Member)>> {
         let Parted { first, last, members } = part;
         if first {
             self.0.insert(from, Vec::new());
         }
-        // Without its first part a roll is not whole: its sender will say it again.
+        // Ignore a list whose first part is missing. Its sender will resend it.
         let gathered = self.0.get_mut(&from)?;
         gathered.extend(members);
         if gathered.len() > roll::MEMBERS_MAX {
@@ -152,6 +154,6 @@ mod tests {
         }
         assert_eq!(whole, [members]);
         let late = Parted { first: false, last: true, members: Vec::new() };
-        assert_eq!(incoming.add(NodeId(1), late), None, "a part without a beginning");
+        assert_eq!(incoming.add(NodeId(1), late), None, "a list without its first part");
     }
 }

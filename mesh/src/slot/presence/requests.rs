@@ -1,7 +1,9 @@
-//! Where presence meets the slots: joins that show a member, questions about who is there, and what nodes say.
+//! Connects presence to the slots: joins with presence, presence queries, and presence messages from peers.
 //!
-//! Invariants: every input of `Presence` is followed by `perform_presence`, so that its effects stand in the one order of
-//! the slots' outputs; a member's join goes on (and waits, reads, answers) exactly as any other once it is listed.
+//! Invariants:
+//! - Every input to `Presence` is followed by `perform_presence`, so its effects are ordered with the other outputs of
+//!   the slots.
+//! - Once its member is listed, a join with presence continues like any other join.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -23,17 +25,18 @@ use crate::{
     },
 };
 
-/// Who is present in a room.
+/// The members present in a room.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Roster {
-    /// What others see of each, in the order of their ids.
+    /// The public data of each member, ordered by member id.
     pub members: Vec<ByteString>,
-    /// Some node could not be heard: there may be others, and some of these may be gone.
+    /// A node was unreachable, so members may be missing and some listed ones may have left.
     pub partial: bool,
 }
 
 impl Roster {
-    /// Layout: `1 u8 | partial u8 | (len u32, body)*`, big-endian; a node that cannot say answers 0.
+    /// Layout: `1 u8 | partial u8 | (len u32, body)*`, big-endian. A node that does not own the room replies with a
+    /// single 0.
     fn encode(&self) -> Bytes {
         let mut out = BytesMut::new();
         out.put_slice(&[1, u8::from(self.partial)]);
@@ -44,7 +47,7 @@ impl Roster {
         out.freeze()
     }
 
-    /// Reads `encode`'s bytes; `None` if they are not that.
+    /// Decodes the output of `encode`. Returns `None` for other bytes.
     fn decode(mut bytes: Bytes) -> Option<Roster> {
         if bytes.try_get_u8().ok()? != 1 {
             return None;
@@ -62,13 +65,13 @@ impl Roster {
 }
 
 impl Presence {
-    /// Who is listed here.
+    /// The room's members as this node lists them.
     pub(crate) fn roster(&self, room: &RoomKey) -> Roster {
         let members = self.rolls.get(room).map(|roll| roll.bodies()).unwrap_or_default();
         Roster { members, partial: !self.is_whole(room) }
     }
 
-    /// Whether the list of a room that is followed or owned here is all there is.
+    /// Whether this node's list of the room is complete and current.
     fn is_whole(&self, room: &RoomKey) -> bool {
         match self.rolls.get(room) {
             Some(roll) if roll.shows_any(&self.ghosts) => false,
@@ -92,7 +95,8 @@ impl Presence {
         }
     }
 
-    /// The owner's answer to `handle_presence`; without one, what is known here has to do.
+    /// Handles the owner's reply to a presence query. If the query failed, replies with the local list, marked as
+    /// partial.
     pub(crate) fn handle_fetched(&mut self, read: u64, body: Option<Bytes>, cx: &mut Context) {
         let Some((room, ask)) = self.asked.remove(&read) else { return };
         let known = || Roster { partial: true, ..self.roster(&room) };
@@ -100,7 +104,7 @@ impl Presence {
         cx.outputs.answer(ask, Answer::Presence(roster));
     }
 
-    /// Some roll has another owner than its slot.
+    /// Whether any presence list has a different owner than its slot.
     pub(crate) fn is_misled(&self, owner_of: impl Fn(u16) -> Option<NodeId>) -> bool {
         let mut owners: BTreeMap<u16, Option<NodeId>> = BTreeMap::new();
         self.rolls.iter().any(|(room, roll)| {
@@ -109,18 +113,18 @@ impl Presence {
         })
     }
 
-    /// There is another table, and so perhaps there are other nodes.
+    /// Updates the set of nodes that presence considers alive from the slot table.
     pub(crate) fn handle_table(&mut self, table: &Table, now: Instant) {
         self.handle_members((0..SLOTS).filter_map(|slot| table.owner(slot)).collect(), now);
     }
 
-    /// The link to `node` is up: it hears again who is present.
+    /// Resynchronizes presence with `node` after its link has come up.
     pub(crate) fn handle_link_up(&mut self, node: NodeId, now: Instant) {
         self.ask_ghosts(node);
         self.say_again(node, |_| true, now);
     }
 
-    /// Words between `node` and us about these slots were lost.
+    /// Resynchronizes presence in the selected slots after messages from `node` were lost.
     pub(crate) fn resync(&mut self, node: NodeId, meant: impl Fn(u16) -> bool, now: Instant) {
         self.say_again(node, &meant, now);
         self.doubt(node, meant, now);
@@ -128,8 +132,9 @@ impl Presence {
 }
 
 impl Slots {
-    /// A socket on `ask.shard` joins `room` and shows itself as `member`. Answered by `Answer::Joined`, with members; until
-    /// then, and until `handle_depart`, it counts as present. Once it was refused, `handle_depart` is due as well.
+    /// Joins a socket on `ask.shard` to `room` with presence, as `member`. The reply is `Answer::Joined` with the
+    /// member list. The member counts as present until `handle_depart`, which must be called even if the join is
+    /// refused.
     pub fn handle_join_present(
         &mut self,
         room: &RoomKey,
@@ -146,19 +151,19 @@ impl Slots {
         self.perform_presence(now, now_ms);
     }
 
-    /// The member `id` on that shard of this node is not present in `room` any more. Unknown ones are no error.
+    /// Removes the member `id` on that shard from the presence list of `room`. Unknown members are ignored.
     pub fn handle_depart(&mut self, room: &RoomKey, id: &ByteString, shard: u8, now: Instant, now_ms: u64) {
         self.presence.depart(room, id, shard);
         self.perform_presence(now, now_ms);
     }
 
-    /// Somebody on `ask.shard` asks who is present in `room`. Answered by `Answer::Presence`.
+    /// Queries the presence list of `room` for a client on `ask.shard`. The reply is `Answer::Presence`.
     pub fn handle_presence(&mut self, room: &RoomKey, ask: Ask) {
         let owner = self.owner_of(room.slot());
         self.presence.request_roster(room, owner, ask, &mut self.cx);
     }
 
-    /// Another node asks who is present; `request` is the driver's name for it. Answered by `Output::Respond`.
+    /// Handles a peer's presence query. `request` is the driver's id for it. The reply is `Output::Respond`.
     pub(crate) fn handle_presence_request(&mut self, request: u64, room: &[u8]) {
         let room = RoomKey::from_bytes(Bytes::copy_from_slice(room));
         let room = room.filter(|room| self.owner_of(room.slot()) == Some(self.cx.config.node));
@@ -166,7 +171,7 @@ impl Slots {
         self.cx.outputs.respond(request, body);
     }
 
-    /// What another node says.
+    /// Handles a presence message from a peer.
     pub(crate) fn handle_said(
         &mut self,
         from: NodeId,
@@ -185,14 +190,14 @@ impl Slots {
         Ok(())
     }
 
-    /// Which process of `node` the link leads to that is about to come up: call this before `handle_link_up`. Members of an
-    /// earlier one have left.
+    /// Records the generation of `node` for a link that is about to come up. Call this before `handle_link_up`. Members
+    /// of an earlier incarnation are removed.
     pub fn handle_generation(&mut self, node: NodeId, generation: u64, now: Instant, now_ms: u64) {
         self.presence.handle_generation(node, generation);
         self.perform_presence(now, now_ms);
     }
 
-    /// Slots may have changed hands.
+    /// Points each presence list at its slot's current owner.
     pub(crate) fn reassign_presence(&mut self, now: Instant, now_ms: u64) {
         let alone = self.cx.liveness.linked().next().is_none();
         let slots: BTreeSet<u16> = self.presence.rolls.keys().map(RoomKey::slot).collect();

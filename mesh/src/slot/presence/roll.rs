@@ -1,7 +1,9 @@
-//! The members of one room as one node knows them.
+//! The presence list of one room on one node.
 //!
-//! Invariants: `own` is what this node's clients did, `listed` what everybody is shown; only the owner, or what the owner
-//! said, changes `listed`. At most `MEMBERS_MAX` members and `BYTES_MAX` bytes of them are listed.
+//! Invariants:
+//! - `own` holds this node's members, and `listed` the list that clients see.
+//! - `listed` changes only on the owner, or through the owner's messages.
+//! - The list holds at most `MEMBERS_MAX` members and `BYTES_MAX` bytes.
 
 use std::{
     collections::{BTreeMap, BTreeSet, HashSet},
@@ -16,21 +18,22 @@ use crate::{
     slot::{log::Shards, read::PendingJoin},
 };
 
-/// Members that are listed of one room (`interface.md` 1.1: `limit_reached` beyond).
+/// The most members listed per room. Further joins with presence fail with `limit_reached`.
 pub(super) const MEMBERS_MAX: usize = 10_000;
-/// Bytes of them: an answer must fit into one packet, and a copy of it into every node.
+/// The most bytes listed per room. The list must fit in one packet, and every node may hold a copy.
 pub(super) const BYTES_MAX: usize = 2 * 1024 * 1024;
 
-/// The room lists as many members as it can.
+/// The error for a presence list that is full.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Crowded;
 
-/// How a follower stands with the owner.
+/// The state of a subscriber's list relative to the owner's.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Stream {
-    /// Our members were said, or must be (`None`); changes count from the answer on.
+    /// Waiting for the full list, and ignoring changes until it arrives. Holds when the local members were sent, or
+    /// `None` if they still have to be.
     Asking { asked_at: Option<Instant> },
-    /// Changes arrive.
+    /// The list is current, and changes are applied as they arrive.
     Following,
 }
 
@@ -46,18 +49,18 @@ struct Own {
     body: ByteString,
 }
 
-/// See the module.
+/// One room's presence list, with the local members and the state of its replication.
 #[derive(Debug)]
 pub(super) struct Roll {
     pub(super) owner: Option<NodeId>,
     pub(super) stream: Stream,
-    /// Number of the newest change.
+    /// The sequence number of the newest change.
     pub(super) seq: u64,
-    /// Joins whose member is not listed, or not in a whole list.
+    /// Joins that wait for their member to appear in a complete list.
     pub(super) waiting: Vec<(ByteString, PendingJoin)>,
-    /// At the owner: nodes that said their members and are told of changes.
+    /// On the owner: the nodes that have sent their members and receive changes.
     pub(super) nodes: BTreeSet<NodeId>,
-    /// Those of them that have not got the list yet.
+    /// The nodes in `nodes` that have not received the full list yet.
     pub(super) owed: BTreeSet<NodeId>,
     pub(super) incoming: Incoming,
     own: BTreeMap<ByteString, Own>,
@@ -83,7 +86,7 @@ impl Roll {
         }
     }
 
-    /// Adds a member of this node, or notes on which shard it is now; whether it was none before.
+    /// Adds a local member, or updates its shard. Returns whether the member is new.
     pub(super) fn add_own(&mut self, member: Member, shard: u8) -> bool {
         let before = self.remove_own(&member.id);
         let is_new = before.is_none();
@@ -92,12 +95,12 @@ impl Roll {
         is_new
     }
 
-    /// Whether the member of this node is on another shard than that.
+    /// Whether the local member is now on a shard other than `from`.
     pub(super) fn has_moved(&self, id: &ByteString, from: u8) -> bool {
         self.own.get(id).is_some_and(|own| own.shard != from)
     }
 
-    /// Takes a member of this node out; what was shown of it.
+    /// Removes a local member and returns its public data.
     pub(super) fn remove_own(&mut self, id: &ByteString) -> Option<ByteString> {
         let Own { shard, body } = self.own.remove(id)?;
         if let Some(count) = self.own_by_shard.get_mut(&shard) {
@@ -113,7 +116,7 @@ impl Roll {
         self.own.iter().map(|(id, own)| Member { id: id.clone(), body: own.body.clone() }).collect()
     }
 
-    /// Shards of this node with members of the room that show themselves.
+    /// The shards of this node that have presence members in the room.
     pub(super) fn shards(&self) -> Shards {
         let mut shards = Shards::default();
         self.own_by_shard.keys().for_each(|shard| shards.insert(*shard));
@@ -128,12 +131,12 @@ impl Roll {
         self.listed.get(id).is_some_and(|listed| listed.node == node)
     }
 
-    /// Everybody, with the node each belongs to.
+    /// All listed members, each with its node.
     pub(super) fn all(&self) -> impl Iterator<Item = (NodeId, Member)> {
         self.listed.iter().map(|(id, listed)| (listed.node, Member { id: id.clone(), body: listed.body.clone() }))
     }
 
-    /// What everybody is shown.
+    /// The public data of all listed members.
     pub(super) fn bodies(&self) -> Vec<ByteString> {
         self.listed.values().map(|listed| listed.body.clone()).collect()
     }
@@ -148,13 +151,13 @@ impl Roll {
         self.ids_of(node).into_iter().filter(|id| !known.contains(id)).collect()
     }
 
-    /// Other nodes that have not spoken, each with one of its members that are listed.
+    /// The other nodes that have listed members but have not confirmed them, each with one such member.
     pub(super) fn unheard(&self, me: NodeId) -> BTreeMap<NodeId, Member> {
         let unheard = self.all().filter(|(node, _)| *node != me && !self.nodes.contains(node));
         unheard.collect()
     }
 
-    /// Whether members of one of these nodes are listed although it has not spoken.
+    /// Whether one of `nodes` has listed members that it has not confirmed.
     pub(super) fn shows_any(&self, nodes: &BTreeMap<NodeId, Instant>) -> bool {
         let unheard = |node: &NodeId| nodes.contains_key(node) && !self.nodes.contains(node);
         !nodes.is_empty() && self.listed.values().any(|listed| unheard(&listed.node))
@@ -166,7 +169,8 @@ impl Roll {
         if fits { Ok(()) } else { Err(Crowded) }
     }
 
-    /// Lists or unlists; whether that is news. Who comes back on another node, under its name and as it was, had not gone.
+    /// Adds or removes a member, and returns whether clients must be notified. A member that moves to another node with
+    /// the same id and data causes no event.
     pub(super) fn apply(&mut self, node: NodeId, change: &Change) -> bool {
         let Member { id, body } = &change.member;
         let before = if change.joined {
@@ -179,7 +183,7 @@ impl Roll {
         !change.joined || before.is_none_or(|before| before.body != *body)
     }
 
-    /// Lists exactly `members`; what of that is news.
+    /// Replaces the list with `members`, and returns the changes that clients must be notified of.
     pub(super) fn replace(&mut self, members: Vec<(NodeId, Member)>) -> Vec<Change> {
         let whole: HashSet<&ByteString> = members.iter().map(|(_, member)| &member.id).collect();
         let gone = self.all().filter(|(_, member)| !whole.contains(&member.id));
@@ -190,7 +194,7 @@ impl Roll {
         changes.filter_map(|(node, change)| self.apply(node, &change).then_some(change)).collect()
     }
 
-    /// The room has another owner: nobody has said anything yet.
+    /// Resets the replication state after a change of owner.
     pub(super) fn begin_again(&mut self) {
         self.stream = Stream::Asking { asked_at: None };
         self.nodes.clear();
@@ -198,17 +202,17 @@ impl Roll {
         self.incoming = Incoming::default();
     }
 
-    /// Joins of this member that wait.
+    /// Removes and returns the waiting joins of this member.
     pub(super) fn take_waiting(&mut self, id: &ByteString) -> Vec<PendingJoin> {
         self.take_joins(|_, waiting, _| waiting == id)
     }
 
-    /// Joins whose member is listed.
+    /// Removes and returns the joins whose member is listed.
     pub(super) fn take_ready(&mut self) -> Vec<PendingJoin> {
         self.take_joins(|listed, id, _| listed.contains_key(id))
     }
 
-    /// Joins whose patience is over.
+    /// Removes and returns the joins that have timed out.
     pub(super) fn take_overdue(&mut self, now: Instant) -> Vec<PendingJoin> {
         self.take_joins(|_, _, join| join.deadline <= now)
     }
@@ -224,7 +228,7 @@ impl Roll {
         taken.into_iter().map(|(_, join)| join).collect()
     }
 
-    /// Whether the owner has to be asked (again).
+    /// Whether the local members must be sent or resent to the owner.
     pub(super) fn is_due(&self, now: Instant, retry: Duration) -> bool {
         match self.stream {
             Stream::Asking { asked_at } => asked_at.is_none_or(|at| at + retry <= now),
@@ -232,12 +236,12 @@ impl Roll {
         }
     }
 
-    /// Whether something has to be done about it soon.
+    /// Whether a join or the subscription is waiting, so that the room needs a retry.
     pub(super) fn is_waiting(&self, me: NodeId) -> bool {
         !self.waiting.is_empty() || (self.owner != Some(me) && self.stream != Stream::Following)
     }
 
-    /// Whether nobody needs it.
+    /// Whether the list can be dropped: it has no local members or joins, and nothing that an owner must keep.
     pub(super) fn is_unused(&self, me: NodeId) -> bool {
         let lists = self.owner == Some(me) && !(self.listed.is_empty() && self.nodes.is_empty());
         self.own.is_empty() && self.waiting.is_empty() && !lists

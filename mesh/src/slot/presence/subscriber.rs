@@ -1,7 +1,9 @@
-//! The follower's side: it says its own members and lists what the owner says.
+//! Presence on a subscriber: reports the local members to the owner, and applies the owner's changes.
 //!
-//! Invariants: only the slot's owner is believed; changes are taken in the order of their numbers, and where one is missing
-//! everything is said, and heard, again.
+//! Invariants:
+//! - Only messages from the slot's owner are accepted.
+//! - Changes are applied in sequence order. After a missing one, the subscriber resends its members and receives the
+//!   full list again.
 
 use std::time::Instant;
 
@@ -19,7 +21,7 @@ use crate::{
 };
 
 impl Presence {
-    /// A change the owner numbered: who came, or (without a body) left.
+    /// Applies a numbered change from the owner: a join, or a leave if there is no body.
     pub(super) fn handle_change(
         &mut self,
         from: NodeId,
@@ -49,7 +51,7 @@ impl Presence {
         self.advance(room);
     }
 
-    /// The owner has no place for a member of ours.
+    /// Refuses the joins of a local member that the owner rejected because the list is full.
     pub(super) fn handle_crowded(&mut self, from: NodeId, room: &RoomKey, id: &ByteString) {
         let Some(roll) = self.rolls.get_mut(room) else { return };
         if roll.owner != Some(from) {
@@ -60,7 +62,7 @@ impl Presence {
         }
     }
 
-    /// The members of the room, says its owner, are exactly these when the last part is there.
+    /// Handles one part of the owner's full list, and replaces the local list when the last part arrives.
     pub(super) fn handle_list(&mut self, from: NodeId, room: &RoomKey, seq: u64, part: Parted, now: Instant) {
         let Some(roll) = self.rolls.get_mut(room) else { return self.deny(from, room) };
         if roll.owner != Some(from) {
@@ -77,14 +79,14 @@ impl Presence {
         self.wait(room, now);
     }
 
-    /// Nobody of this node is in a room that somebody tells it about: an old word of ours came late, and the new ones were
-    /// lost.
+    /// Reports to an owner that this node has no members in the room. The owner's record is stale, because an old
+    /// message arrived late or newer ones were lost.
     fn deny(&mut self, to: NodeId, room: &RoomKey) {
         let bytes = parts::in_parts(std::iter::empty(), |part| Said::Mine { part }.encode(room));
         self.effects.extend(bytes.into_iter().map(|bytes| Effect::Send { to, room: room.clone(), bytes }));
     }
 
-    /// Says again everything that this owner should know.
+    /// Resends the local members of all rooms in the selected slots that `owner` owns.
     pub(super) fn say_again(&mut self, owner: NodeId, meant: impl Fn(u16) -> bool, now: Instant) {
         let of_owner = self.rolls.iter().filter(|(room, roll)| roll.owner == Some(owner) && meant(room.slot()));
         let rooms: Vec<RoomKey> = of_owner.map(|(room, _)| room.clone()).collect();
@@ -93,7 +95,8 @@ impl Presence {
         }
     }
 
-    /// What was sent to this owner was not taken: everything is said again at the next retry.
+    /// Marks the lists of the selected slots as stale after a message to `owner` was lost or rejected. The members are
+    /// resent at the next retry.
     pub(crate) fn distrust(&mut self, owner: NodeId, meant: impl Fn(u16) -> bool, now: Instant) {
         let of_owner = self.rolls.iter_mut().filter(|(room, roll)| roll.owner == Some(owner) && meant(room.slot()));
         for (room, roll) in of_owner {
@@ -103,14 +106,14 @@ impl Presence {
         }
     }
 
-    /// Says all members of this node to the owner of the room, which answers with all of everybody.
+    /// Sends all local members to the room's owner, which replies with the full list.
     pub(super) fn say_all(&mut self, room: &RoomKey, now: Instant) {
         let Some(roll) = self.rolls.get_mut(room) else { return };
         let Some(owner) = roll.owner.filter(|owner| *owner != self.me) else { return };
         roll.stream = Stream::Asking { asked_at: Some(now) };
         let me = self.me;
         let own = roll.own_members();
-        // A new owner may never have heard of members whose node cannot tell it any more.
+        // Include members in their grace period, because their unreachable node cannot report them to a new owner.
         let ghosts = roll.all().filter(|(node, _)| *node != me && self.ghosts.contains_key(node));
         let all = own.into_iter().map(|member| (me, member)).chain(ghosts);
         let parts = parts::in_parts(all, |part| Said::Mine { part }.encode(room));

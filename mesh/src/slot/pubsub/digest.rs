@@ -1,11 +1,14 @@
-//! Interest compared: a follower sums up what it wants of a slot, now and then; its owner says when it knows otherwise.
+//! Anti-entropy for subscriptions: a subscriber periodically sends a digest of its rooms in a slot, and the owner
+//! reports a mismatch.
 //!
-//! A lane loses nothing while its link is up, and a full lane or a new link makes followers say everything again. This is for
-//! what remains: a bug, a restart of half a path, a drop that never arrived. Without it interest that is lost is silence that
-//! nobody notices, and interest that is left over is traffic for nobody (`mesh.md` 3b).
+//! A lane loses nothing while its link is up, and subscribers resubscribe after a full lane or a new link. Digests
+//! cover the remaining cases: a bug, a restart at one end of a link, or an unsubscribe that never arrived. Without
+//! them, a lost subscription would silently stop delivery, and a stale one would waste traffic.
 //!
-//! Invariants: a digest travels in the lane of what it sums up, so a difference is never one of timing; a room whose interest
-//! is being said anyway is waited for; the owner repairs by forgetting that follower in that slot, before it is told all again.
+//! Invariants:
+//! - A digest travels in the same lane as the subscriptions that it covers, so timing never causes a mismatch.
+//! - No digest is sent for a slot while one of its rooms is subscribing.
+//! - The owner repairs a mismatch by dropping that node's subscriptions in the slot, before the node resends them all.
 
 use super::{
     open_slots::{OpenSlots, Slot},
@@ -21,7 +24,7 @@ use crate::{
     wire::message::Control,
 };
 
-/// How many rooms, and the exclusive or of their hashes.
+/// The number of rooms and the XOR of their hashes.
 type Digest = (u32, u64);
 
 fn digest<'a>(rooms: impl Iterator<Item = &'a RoomKey>) -> Digest {
@@ -37,7 +40,7 @@ pub(super) fn send_digest(slot: u16, follower: &Follower, cx: &mut Context) {
     }
 }
 
-/// A follower sums up what it wants of a slot that we own.
+/// On the owner: compares a subscriber's digest with the subscriptions recorded here.
 pub(crate) fn handle_digest(
     from: NodeId,
     number: u16,
@@ -56,12 +59,12 @@ pub(crate) fn handle_digest(
             }
             known
         }
-        // It missed who leads the slot now, and would wait here for ever.
+        // The sender missed a change of owner, and would otherwise wait here forever.
         Some(Slot::Follower(_)) => return terms.say_not_owner(from, number, cx),
         None => (0, 0),
     };
     if known != told {
-        tracing::warn!(node = %from, slot = number, "interest of a node was lost or left over; it says all of it again");
+        tracing::warn!(node = %from, slot = number, "a node's room subscriptions do not match the owner's record; requesting that it resubscribe");
         cx.send(from, number, Control::InterestLost(number).encode());
     }
 }

@@ -1,26 +1,27 @@
-//! What the owner of a slot knows of its rooms as a whole: that somebody is in one, and that nobody is any more.
+//! Room occupancy: the slot's owner reports when a room gets its first member in the cluster and when it loses its
+//! last.
 //!
 //! Invariants:
-//! - where nobody wants to hear, nothing is kept and nothing is compared;
-//! - a change is told once, by whoever owns the slot then. A new owner does not know what the one before told: it may tell again
-//!   that a room is occupied, and never learns of one that was left while the slot was on its way;
-//! - interest of other nodes outlives their last member a little (`Limits::linger`), and ends with their link: who wants facts
-//!   about people waits a moment before believing that a room is empty.
+//! - Nothing is tracked unless `keep_news` was called.
+//! - The slot's current owner reports each change once. A new owner does not know what its predecessor reported: it may
+//!   report an occupied room again, and it misses a room that emptied while the slot was moving.
+//! - A node's subscription outlives its last member by `Limits::linger`, and ends when its link goes down. A consumer
+//!   should therefore wait briefly before it treats a room as empty.
 
 use std::collections::{BTreeMap, HashSet};
 
 use crate::{room::RoomKey, slot::log::Book};
 
-/// A change of a room.
+/// A change in a room's occupancy.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum News {
-    /// Somebody is in it, on some node.
+    /// The room has a member on some node.
     Occupied(RoomKey),
-    /// Nobody is, as far as can be known.
+    /// The room has no members, as far as the owner knows.
     Vacated(RoomKey),
 }
 
-/// What was told, by slot, and what is to be told.
+/// The rooms reported as occupied, by slot, and the changes that have not been collected yet.
 #[derive(Debug, Default)]
 pub(crate) struct Occupancy {
     /// Without a listener, nothing is tracked.
@@ -40,7 +41,7 @@ impl Occupancy {
         std::mem::take(&mut self.news)
     }
 
-    /// Compares a slot, in which interest has changed, with what was told.
+    /// Compares the slot's occupied rooms with those already reported, and queues the differences.
     pub(crate) fn compare(&mut self, number: u16, book: &Book) {
         if !self.enabled {
             return;

@@ -22,7 +22,7 @@ use crate::{
 
 /// An open slot.
 #[derive(Debug)]
-#[expect(clippy::large_enum_variant, reason = "every message looks one up: a way further costs more than the room")]
+#[expect(clippy::large_enum_variant, reason = "every message looks up its slot, and a pointer indirection costs more than the memory")]
 pub(crate) enum Slot {
     Owner(Book),
     Follower(Follower),
@@ -113,7 +113,7 @@ impl OpenSlots {
         self.follower(number)?.reachable(cx)
     }
 
-    /// Facts and memory of a room that is owned, or followed without a gap right now.
+    /// The state and in-memory log of a room that this node owns, or subscribes to without a gap.
     pub(crate) fn known(&self, room: &RoomKey) -> Option<(RoomFacts, &RoomLog)> {
         static EMPTY: RoomLog = RoomLog::new();
         match self.get(room.slot())? {
@@ -143,7 +143,7 @@ impl OpenSlots {
         }
     }
 
-    /// The last member on `shard` left `room`.
+    /// Records that the last member on `shard` left `room`.
     pub(crate) fn remove_member_shard(&mut self, room: &RoomKey, shard: u8, now: Instant, cx: &mut Context) {
         match self.get_mut(room.slot()) {
             Some(Slot::Owner(book)) => {

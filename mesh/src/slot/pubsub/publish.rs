@@ -1,7 +1,9 @@
-//! Publishing: stamped here when the slot is ours, sent to its owner when it is not.
+//! Publishing: appends a message to the log if this node owns the slot, and otherwise forwards it to the owner.
 //!
-//! Invariants: a publish is answered exactly once, by its stamp or by a refusal; a frame is encoded once for the store and
-//! all peers; the answer comes after the frame's own outputs.
+//! Invariants:
+//! - A publish gets exactly one reply: its position or a refusal.
+//! - A frame is encoded once for the store and all peers.
+//! - The reply follows the outputs that store and deliver the frame.
 
 use std::{cell::LazyCell, sync::Arc, time::Instant};
 
@@ -22,19 +24,21 @@ use crate::{
     },
 };
 
-/// Bytes of a slot that its replica is sent beyond what was shown. So a hot room stays far from filling that lane, where it would lose
-/// frames and keep the other rooms waiting; and whoever takes over inherits little that members would have to fetch.
+/// The most uncommitted bytes per slot that are sent to the replica. This keeps a busy room from filling the lane,
+/// which would drop frames and delay other rooms. It also limits the frames that a new owner inherits and that members
+/// would have to fetch.
 const WINDOW_BYTES: usize = 512 * 1024;
 
-/// Where a life begins to count its publishes. An owner's answer names no life: one that was meant for the life before, and comes
-/// when the next has its link already, must not answer what that one published. `generation` is when it began, in milliseconds, and nobody
-/// publishes a thousand messages in each of them. 40 bits hold them all (`heal.rs`, `pack`).
+/// The first publish sequence number (`oseq`) of an incarnation. An owner's reply names no incarnation, so a late reply
+/// to the previous one must not match a publish of this one. `generation` is the start time in milliseconds, and no
+/// shard publishes a thousand messages per millisecond, so the ranges do not overlap. The result fits the 40 bits that
+/// a merged frame has for it.
 pub(crate) fn count_from(generation: u64) -> u64 {
     (generation % (1 << 29)) << 10
 }
 
 impl Slots {
-    /// Publishes for a socket of this node.
+    /// Publishes a message from this node. The reply is `Answer::Published`.
     pub fn handle_publish(&mut self, publish: Publish, ask: Ask, now: Instant, now_ms: u64) {
         self.next_oseq += 1;
         let origin = Origin {
@@ -69,7 +73,7 @@ impl Slots {
         }
     }
 
-    /// Publishes a frame of this node, now or again after the slot changed hands.
+    /// Publishes a local frame, for the first time or again after a change of owner.
     pub(crate) fn publish_frame(&mut self, frame: Frame, ask: Ask, is_new: bool, now: Instant, now_ms: u64) {
         let number = frame.slot;
 
@@ -87,7 +91,7 @@ impl Slots {
         }
         let waiter = Waiter::Here(ask, deadline);
         let result = match self.append(frame, is_new, now, now_ms) {
-            // Its stamp was forgotten: it may have had an effect.
+            // The original position is no longer known, so the publish may have taken effect.
             None | Some(Verdict::Early | Verdict::Ignore) => Some(Err(Refusal::Timeout)),
             Some(verdict) => self.perform(number, verdict, waiter, now_ms),
         };
@@ -96,13 +100,13 @@ impl Slots {
         }
     }
 
-    /// A publish of another node.
+    /// On the owner: handles a publish that another node forwarded.
     pub(crate) fn handle_remote_publish(&mut self, from: NodeId, frame: Frame, now: Instant, now_ms: u64) {
         let (number, origin) = (frame.slot, frame.origin);
 
         self.open(number);
         if self.terms.get(number).is_some_and(Seat::is_closed) {
-            // It comes again, here or to the next owner.
+            // The origin resends the publish, to this node or to the next owner.
             return;
         }
         let brings_news = origin.shard == MERGED && !frame.is_past();
@@ -113,8 +117,8 @@ impl Slots {
             && let Some(lead) = self.terms.lead_mut(number)
             && lead.early.is_empty()
         {
-            // Whoever comes here from the owner that brought it, because that is gone, was shown it there. Who waits already waits
-            // for no more than there was when he came.
+            // Clients of the old owner already received this frame, and move here if that owner dies. Delay new joins
+            // until it is committed here. Requests that are already deferred do not wait for later frames.
             lead.base = lead.base.max(stamp.n);
         }
         if matches!(verdict, Verdict::Early) {
@@ -136,7 +140,7 @@ impl Slots {
         Some(self.slots.book_mut(number)?.publish(frame, is_new, &rules))
     }
 
-    /// Performs an owner's verdict; the answer, if somebody is to be answered.
+    /// Delivers or replicates a publish according to its outcome. Returns the reply if one is due now.
     pub(crate) fn perform(
         &mut self,
         number: u16,
@@ -153,7 +157,7 @@ impl Slots {
                 self.slots.book_mut(number)?.wait(stamp.n, waiter);
                 self.owner(number)?.send_kept();
                 if self.terms.is_alone(number) {
-                    // Others wait before it, and nobody will ack them.
+                    // Earlier frames are still in the tail, and there is no replica to ack them.
                     self.release_tail(number, now_ms);
                 }
                 None
@@ -168,7 +172,8 @@ impl Slots {
         }
     }
 
-    /// The replica holds frames, or the witness knows us.
+    /// Handles an ack: the replica's highest offset and whether it is in sync, or the witness's confirmation of the
+    /// term.
     pub(crate) fn handle_ack(
         &mut self,
         number: u16,
@@ -181,11 +186,11 @@ impl Slots {
         let Some(seat) = self.terms.get_mut(number) else { return };
         let term = seat.term;
         if term.id != id {
-            // It missed something.
+            // The sender is in another term. Send it the current one.
             return self.cx.say(number, from, Say::Exists(term));
         }
         if let Role::Watches(kept) = &mut seat.role {
-            // Once the new replica has all, nobody needs what we had as the replica before it.
+            // The previous replica can drop its copy once the new replica is in sync.
             let released = whole && term.triple.replica == Some(from);
             return *kept = kept.take().filter(|_| !released);
         }
@@ -213,7 +218,7 @@ impl Slots {
         }
     }
 
-    /// Publishes what came while the slot was being handed over and was not.
+    /// Publishes the frames that were held while the slot was closed, if it is open again.
     pub(crate) fn publish_held(&mut self, number: u16, now: Instant, now_ms: u64) {
         let lead = self.terms.get_mut(number).filter(|seat| !seat.is_closed()).and_then(|seat| seat.lead_mut());
         let held = lead.map(|lead| std::mem::take(&mut lead.held)).unwrap_or_default();
@@ -224,7 +229,7 @@ impl Slots {
 }
 
 impl Owner<'_> {
-    /// Sends the replica what it was not sent of the tail, as far as the window allows.
+    /// Sends the replica the unsent frames of the tail, as far as the window and the lane allow.
     pub(crate) fn send_kept(&mut self) {
         let (number, Owner { seat, book, cx, .. }) = (self.number, self);
         let term = seat.term;
@@ -286,8 +291,8 @@ impl Owner<'_> {
     }
 }
 
-/// Gives a frame that was shown to the store, to the interested nodes and to this node's shards with members. Its `bytes` are
-/// made if somebody needs them.
+/// Passes a committed frame to the store, the subscribed nodes and the local shards with members. `bytes` is called
+/// only if the encoding is needed.
 fn hand_out(book: &Book, frame: &Arc<Frame>, bytes: impl FnOnce() -> Bytes, cx: &mut Context) {
     let bytes = LazyCell::new(bytes);
 
@@ -327,7 +332,7 @@ mod tests {
     #[test]
     fn no_two_lives_near_each_other_count_alike() {
         let (life, next) = (1_798_010_035_283, 1_798_010_037_283);
-        assert!(count_from(next) - count_from(life) >= 2_000_000, "two seconds at a thousand a millisecond");
-        assert!((0..40).all(|bit| count_from(1 << bit) < 1 << 39), "the rest of a life fits, too");
+        assert!(count_from(next) - count_from(life) >= 2_000_000, "two seconds at 1,000 publishes per millisecond");
+        assert!((0..40).all(|bit| count_from(1 << bit) < 1 << 39), "the rest of an incarnation's publishes must also fit in 40 bits");
     }
 }

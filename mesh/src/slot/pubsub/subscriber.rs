@@ -1,7 +1,9 @@
-//! The follower's side of one slot: it wants some rooms of a slot another node owns, and publishes to it.
+//! The state of a slot that another node owns: this node's room subscriptions and its pending publishes.
 //!
-//! Invariants: a room's frames are handed on in rising `n` without a gap, or the gap is said; frames that come before the
-//! owner's answer to our interest are not handed on (the answer opens the stream).
+//! Invariants:
+//! - A room's frames are delivered in rising offset order without a gap, or the gap is reported.
+//! - Frames that arrive before the owner's reply to the subscription are not delivered, because the reply starts the
+//!   stream.
 
 use std::{collections::BTreeMap, time::Instant};
 
@@ -32,16 +34,17 @@ pub(crate) use handover::Leftovers;
 pub(crate) use room::{Followed, Stream};
 pub(crate) use stream::Subscribed;
 
-/// One slot, at a node that does not own it.
+/// The state of one slot on a node that does not own it.
 #[derive(Debug)]
 pub(crate) struct Follower {
     slot: u16,
     owner: Option<NodeId>,
     rooms: BTreeMap<RoomKey, Followed>,
     retry_at: Option<Instant>,
-    /// The owner did not get or not take what it was sent: all is said again at the next retry, and nothing before it.
+    /// The owner did not receive or accept a message. All pending requests are resent at the next retry, and no publish
+    /// is sent before then.
     again: bool,
-    /// Rooms whose volatile messages go straight to who wants them.
+    /// Rooms whose volatile messages this node sends directly to their subscribers.
     leases: Leases,
     unanswered: Queue,
 }
@@ -59,7 +62,7 @@ impl Follower {
         }
     }
 
-    /// Rooms whose interest is to be said again: all that have no answer, or only those without one for long.
+    /// The rooms whose subscription request must be resent: every pending one if `all`, else only the overdue ones.
     fn due_to_ask(&self, all: bool, now: Instant) -> Vec<RoomKey> {
         let asking = self.rooms.iter().filter(|(_, room)| match room.stream {
             Stream::Asking { asked_at, .. } => all || is_overdue(asked_at, now),
@@ -68,12 +71,12 @@ impl Follower {
         asking.map(|(key, _)| key.clone()).collect()
     }
 
-    /// Whether something waits for the owner.
+    /// Whether a publish or a subscription is waiting for the owner.
     pub(crate) fn is_waiting(&self) -> bool {
         !self.unanswered.is_empty() || self.rooms.values().any(|room| !room.is_following())
     }
 
-    /// Whether members of this node are shown what that owner shows.
+    /// Whether local members receive the slot's frames from `owner`.
     pub(crate) fn follows(&self, owner: Life) -> bool {
         let shown = |room: &Followed| room.lineage.is_some() && !room.shards.is_empty();
         self.owner == Some(owner.node) && self.rooms.values().any(shown)
@@ -133,7 +136,7 @@ impl Follower {
         }
     }
 
-    /// The owner's answer to a publish of ours.
+    /// Handles the owner's reply to a forwarded publish.
     pub(crate) fn handle_published(
         &mut self,
         from: NodeId,
@@ -148,7 +151,8 @@ impl Follower {
         }
     }
 
-    /// Sends unanswered publishes of the slot, in order and as far as the lane has space: all, or only those that are due.
+    /// Sends the slot's pending publishes in order, as far as the lane has capacity: all of them, or only those that
+    /// are due.
     pub(crate) fn resend(&mut self, all: bool, lineage: u64, now: Instant, cx: &mut Context) {
         let Some(owner) = self.reachable(cx) else { return };
         let space = cx.pace.space(owner, self.slot, self.unanswered.bytes());
@@ -168,7 +172,8 @@ impl Follower {
         }
     }
 
-    /// The slot's owner did not take, or not get, what it was sent: all of it goes out again, in order, with the next retry.
+    /// Schedules all pending requests of the slot to be resent in order at the next retry, because the owner did not
+    /// receive or accept one.
     pub(crate) fn say_again(&mut self, owner: NodeId, now: Instant, cx: &mut Context) {
         if self.owner == Some(owner) {
             self.again = true;
@@ -176,7 +181,7 @@ impl Follower {
         }
     }
 
-    /// Says again to `node` all that this slot wants of it, if it is the slot's owner.
+    /// Resends all of the slot's subscriptions and pending publishes, if `node` is its owner.
     pub(crate) fn approach(&mut self, node: NodeId, lineage: u64, now: Instant, cx: &mut Context) {
         if self.owner != Some(node) {
             return;
@@ -209,7 +214,7 @@ impl Follower {
         }
     }
 
-    /// Something waits in this slot from now on.
+    /// Schedules a retry for a subscribed slot.
     fn attend(&mut self, now: Instant, cx: &mut Context) {
         self.retry_at.get_or_insert(now + RETRY);
         cx.timers.add_retry(self.slot);
@@ -244,14 +249,14 @@ impl Follower {
         Some(open.flat_map(|(key, room)| room.joins.drain(..).map(|join| (key.clone(), join))).collect())
     }
 
-    /// Keeps the slot under attention as long as something waits in it.
+    /// Schedules another retry if the slot still has pending work.
     pub(crate) fn end_retry(&mut self, now: Instant, cx: &mut Context) {
         if self.is_waiting() || self.rooms.values().any(|room| room.linger_until.is_some()) {
             self.attend(now, cx);
         }
     }
 
-    /// Publishes and joins whose patience is over.
+    /// Removes the publishes and joins that have timed out, and returns their replies.
     fn give_up(&mut self, now: Instant) -> Vec<(Ask, Answer)> {
         let mut answers = self.unanswered.give_up(now);
         for room in self.rooms.values_mut() {
@@ -263,7 +268,7 @@ impl Follower {
         answers
     }
 
-    /// Rooms nobody came back to.
+    /// Removes and returns the subscriptions that have had no local member for `Limits::linger`.
     fn end_lingers(&mut self, now: Instant) -> Vec<RoomKey> {
         let over = self.rooms.iter().filter(|(_, room)| {
             room.shards.is_empty() && room.joins.is_empty() && room.linger_until.is_some_and(|until| until <= now)

@@ -1,8 +1,10 @@
-//! Publishes of this node that wait for an owner: one that is elsewhere, or the next one while a slot is being handed over.
+//! The queue of local publishes that wait for an owner: a remote one, or the next one during a handover.
 //!
-//! Invariants: a publish stays queued until it is answered or its deadline passes, and is resent in order, so that the owner's checks
-//! of `oseq` and of the publish before it make it exactly once and in order; a queue is bounded in number and in
-//! bytes, and an empty one takes a publish of any size.
+//! Invariants:
+//! - A publish stays queued until it gets a reply or its deadline passes.
+//! - Publishes are resent in order, so the owner's checks of `oseq` and of the preceding publish accept each exactly
+//!   once and in order.
+//! - A queue is bounded in count and in bytes, but an empty queue accepts a publish of any size.
 
 use std::{
     collections::VecDeque,
@@ -19,23 +21,23 @@ use crate::{
     wire::message::{FLAG_AGAIN, Frame, Refusal},
 };
 
-/// Publishes of a slot that may be unanswered, and their bytes: beyond them new ones are refused as `overloaded`
-/// (`semantics.md` 3). Well below what the owner remembers, so that whatever is sent again gets its answer.
+/// The most pending publishes per slot, and their most bytes. Beyond either limit, new ones are refused as
+/// `overloaded`. The count is well below the replies that the owner retains, so every resend gets its reply.
 const UNANSWERED_MAX: usize = RECENT_MAX / 2;
 const UNANSWERED_BYTES_MAX: usize = 4 * 1024 * 1024;
-/// What an unanswered publish costs besides its payload.
+/// The bytes counted for each pending publish in addition to its payload.
 const OVERHEAD: usize = 300;
-/// After how long without an answer a publish, or interest, is said again although nothing is known to have been lost.
+/// How long a publish or a subscription request waits for a reply before it is resent, even if no loss is known.
 const PATIENT: Duration = Duration::from_secs(1);
 
-/// The unanswered publishes of one slot, oldest first.
+/// The pending publishes of one slot, oldest first.
 #[derive(Debug, Default)]
 pub(crate) struct Queue {
     publishes: VecDeque<Unanswered>,
     bytes: usize,
 }
 
-/// One of them.
+/// A publish that is waiting for the owner's reply.
 #[derive(Debug)]
 struct Unanswered {
     frame: Frame,
@@ -43,12 +45,13 @@ struct Unanswered {
     deadline: Instant,
     /// When it was last sent; `None` = never.
     sent_at: Option<Instant>,
-    /// It is to be sent, for the first time or again, as soon as the lane has space.
+    /// The publish must be sent or resent as soon as the lane has capacity.
     is_due: bool,
 }
 
 impl Unanswered {
-    /// Whom to tell what. `why` says that a publish had no effect: of one that an owner may have stamped before, nobody knows that.
+    /// The failure reply for this publish. `why` promises that the publish had no effect, so one that an owner may have
+    /// accepted gets `Timeout` instead.
     fn refused(self, why: Refusal) -> (Ask, Answer) {
         let why = if self.frame.is_again() { Refusal::Timeout } else { why };
         (self.ask, Answer::Published(Err(why)))
@@ -58,7 +61,8 @@ impl Unanswered {
         self.frame.payload.len() + OVERHEAD
     }
 
-    /// Its bytes for the owner, which takes it only if it took `before`, and is believed to lead that lineage.
+    /// Encodes the publish for the owner of epoch `lineage`, and marks it as sent. The owner accepts it only after the
+    /// publish with the `oseq` `before`.
     fn send(&mut self, before: u64, lineage: u64, now: Instant) -> Bytes {
         (self.sent_at, self.is_due) = (Some(now), false);
         if self.frame.lineage == 0 {
@@ -66,14 +70,14 @@ impl Unanswered {
         }
         self.frame.prev = before;
         let bytes = self.frame.encode();
-        // Whoever gets it after this owner cannot know what became of it there.
+        // Flag later sends as resends, because a later owner cannot know what this owner did with the publish.
         self.frame.flags |= FLAG_AGAIN;
         bytes
     }
 }
 
 impl Queue {
-    /// Queues a publish until `deadline`; when the queue is full nothing is kept, and its asker is to be given this answer.
+    /// Queues a publish until `deadline`. If the queue is full, returns the refusal for the publisher instead.
     pub(crate) fn push(&mut self, frame: Frame, ask: Ask, deadline: Instant) -> Result<(), (Ask, Answer)> {
         let unanswered = Unanswered { frame, ask, deadline, sent_at: None, is_due: true };
         let bytes = self.bytes + unanswered.bytes();
@@ -89,12 +93,12 @@ impl Queue {
         self.publishes.is_empty()
     }
 
-    /// What its publishes weigh.
+    /// The size of the queued publishes in bytes, including overhead.
     pub(crate) fn bytes(&self) -> usize {
         self.bytes
     }
 
-    /// The newest publish, to be sent at once unless others must be sent before it.
+    /// Encodes the newest publish for sending, unless an earlier one must be sent first.
     pub(super) fn newest_to_send(&mut self, lineage: u64, now: Instant) -> Option<Bytes> {
         let before = self.publishes.iter().nth_back(1);
         if before.is_some_and(|before| before.is_due) {
@@ -104,8 +108,8 @@ impl Queue {
         self.publishes.back_mut().map(|unanswered| unanswered.send(before, lineage, now))
     }
 
-    /// What is to be sent, in order, until `space` bytes are used up: all that is unanswered, or only what was never sent or has been
-    /// unanswered for long. And whether more is left.
+    /// Encodes publishes for sending, in order, until `space` bytes are used: all of them, or only the unsent and
+    /// overdue ones. Also returns whether more are due.
     pub(super) fn due_to_send(
         &mut self,
         all: bool,
@@ -127,7 +131,7 @@ impl Queue {
         (due, more)
     }
 
-    /// Takes the publish `oseq` out; who asked for it.
+    /// Removes the publish with this `oseq` and returns its request id.
     pub(crate) fn answered(&mut self, oseq: u64) -> Option<Ask> {
         let at = self.publishes.binary_search_by_key(&oseq, |unanswered| unanswered.frame.origin.oseq).ok()?;
         let unanswered = self.publishes.remove(at)?;
@@ -142,13 +146,13 @@ impl Queue {
         self.publishes.drain(..count).map(|unanswered| unanswered.refused(UNREACHABLE)).collect()
     }
 
-    /// All of them in order, to be published anew.
+    /// All queued publishes in order, for publishing them again.
     pub(crate) fn into_publishes(self) -> impl Iterator<Item = (Frame, Ask)> {
         self.publishes.into_iter().map(|unanswered| (unanswered.frame, unanswered.ask))
     }
 }
 
-/// Whether something that was said then, or never, is to be said again.
+/// Whether a request that was last sent at this time, or never, must be sent now.
 pub(super) fn is_overdue(said_at: Option<Instant>, now: Instant) -> bool {
     said_at.is_none_or(|at| at + PATIENT <= now)
 }
@@ -177,7 +181,7 @@ pub(crate) mod tests {
     }
 
     #[test]
-    #[expect(clippy::disallowed_methods, reason = "any moment will do, and an `Instant` cannot be made otherwise")]
+    #[expect(clippy::disallowed_methods, reason = "any instant will do, and only the clock can create an `Instant`")]
     fn a_queue_is_bounded_in_number_and_in_bytes_and_takes_again_what_it_gave_up() {
         let (ask, deadline) = (Ask { shard: 0, token: 1 }, Instant::now());
         for (payload, fit) in [(1, UNANSWERED_MAX), (100_000, 41)] {
@@ -191,7 +195,7 @@ pub(crate) mod tests {
     }
 
     #[test]
-    #[expect(clippy::disallowed_methods, reason = "any moment will do, and an `Instant` cannot be made otherwise")]
+    #[expect(clippy::disallowed_methods, reason = "any instant will do, and only the clock can create an `Instant`")]
     fn a_publish_does_not_time_out_before_an_older_one() {
         let (mut queue, now) = (Queue::default(), Instant::now());
         for (token, seconds) in [(1, 5), (2, 20), (3, 5), (4, 5), (5, 5)] {

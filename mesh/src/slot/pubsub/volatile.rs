@@ -1,19 +1,20 @@
-//! Volatile messages: no order, no history, no second copy. Whoever is here gets them at once, the rest straight from the
-//! origin, and what meets a full queue is gone.
+//! Volatile messages have no offset, history or replication. Local members receive them at once, other nodes receive
+//! them directly from the origin, and a full lane drops them.
 //!
-//! Only a slot's owner knows which nodes want a room (`interest`). The first messages therefore go by way of the owner, who
-//! hands them on and answers with a lease: the nodes that want the room. With it the origin sends to them itself, one hop
-//! instead of two, also while the owner is stopped or dead. The owner tells its lessees of every change of that set at the end
-//! of the turn that brought it; the origin renews a lease that it uses, and an old one ends by itself. A lease ends earlier when
-//! the link to the owner, or to the next owner, comes up, or when either side finds that messages between them were lost: then
-//! the way is by the owner again. A room that nobody wants has no lease.
+//! Only the slot's owner knows which nodes subscribe to a room. So the first messages go through the owner, which
+//! forwards them and replies with a lease: the list of subscribed nodes. With a lease the origin sends directly, in one
+//! hop instead of two, even while the owner is paused or dead. The owner sends every change of the list to the lease
+//! holders at the end of the turn. The origin renews a lease that it uses, and an unused one expires. A lease ends
+//! early when the link to the current or next owner comes up, or when either side detects lost messages. Messages then
+//! go through the owner again. A room without subscribers has no lease.
 //!
 //! Invariants:
-//! - a message of a node is handed out by itself or by the owner, never by both, so nobody gets it twice;
-//! - a lease begins only when the owner has handed out all that the origin sent it in this slot before: what one node publishes
-//!   overtakes itself only where links differ by more than a hop;
-//! - nothing volatile waits: not for an owner, an ack, a hand-over or a lane; it takes no `n`, and no `prev` names it;
-//! - an owner keeps a lease longer than its holder believes in it; leases are bounded by `LEASES_MAX` per slot and origin.
+//! - Either the origin or the owner distributes a message, never both, so no member receives it twice.
+//! - A lease starts only after the owner has forwarded all of the origin's earlier messages in the slot. One node's
+//!   messages are therefore reordered only if link delays differ by more than a hop.
+//! - A volatile message never waits for an owner, an ack, a handover or a lane. It has no offset, and no `prev` refers
+//!   to it.
+//! - The owner keeps a lease longer than its holder uses it. An origin holds at most `LEASES_MAX` leases per slot.
 
 use std::{
     collections::BTreeMap,
@@ -34,22 +35,22 @@ use crate::{
     wire::message::{Control, Frame, NO_TERM},
 };
 
-/// How long an origin believes in a lease that nobody renews or changes.
+/// How long an origin uses a lease that is not renewed.
 const LEASE: Duration = Duration::from_secs(10);
-/// When it asks for a longer one, if it publishes.
+/// The age at which an origin renews a lease that it is still using.
 const RENEW: Duration = Duration::from_secs(5);
-/// How soon it asks again without an answer.
+/// The interval between renewal requests that get no reply.
 const RENEW_AGAIN: Duration = Duration::from_secs(1);
-/// How long the owner tells of changes.
+/// How long the owner sends updates to a lease holder.
 const KEEP: Duration = Duration::from_secs(20);
-/// Rooms of a slot that one origin has leases of; what it publishes to others goes by the owner.
+/// The most leases that one origin holds per slot. Messages to further rooms go through the owner.
 const LEASES_MAX: usize = 256;
-/// `upto` of a lease that was not asked for: it is no longer than before.
+/// The `upto` of an unsolicited lease update, which changes the subscriber list without extending the lease.
 const UNASKED: u64 = 0;
-/// `upto` of a lease that was asked for by itself: everything that was sent before the question has been handed out.
+/// The `upto` of a reply to a renewal request: the owner has forwarded every message sent before that request.
 const ALL: u64 = u64::MAX;
 
-/// What an origin knows of a room that it publishes to.
+/// On the origin: the nodes that subscribe to a room, and for how long that list may be used.
 #[derive(Debug)]
 struct Lease {
     nodes: Nodes,
@@ -61,15 +62,15 @@ struct Lease {
 #[derive(Debug, Default)]
 pub(crate) struct Leases {
     rooms: BTreeMap<RoomKey, Lease>,
-    /// `oseq` of the last volatile message that went by the owner.
+    /// The `oseq` of the last volatile message that was routed through the owner.
     by_owner: u64,
 }
 
-/// The way of one message.
+/// The route of one volatile message.
 enum Way {
-    /// To these; the lease is to be renewed or not.
+    /// Directly to these nodes. The flag is set if the lease must be renewed.
     Direct(Nodes, bool),
-    /// By the owner.
+    /// Through the owner.
     Owner,
 }
 
@@ -80,7 +81,7 @@ impl Lease {
 }
 
 impl Leases {
-    /// How a message of this node gets to the others.
+    /// Chooses the route of a local volatile message.
     fn way(&mut self, frame: &Frame, now: Instant) -> Way {
         match self.rooms.get_mut(&frame.room) {
             Some(lease) if now < lease.until => {
@@ -98,7 +99,8 @@ impl Leases {
         }
     }
 
-    /// The owner says who wants a room, as big-endian ordinals.
+    /// Handles a lease from the owner. `nodes` lists the subscribers as big-endian node ids, and `None` revokes the
+    /// lease.
     pub(crate) fn update(&mut self, room: &RoomKey, upto: u64, nodes: Option<&[u8]>, now: Instant) {
         let Some(nodes) = nodes else {
             self.rooms.remove(room);
@@ -112,7 +114,7 @@ impl Leases {
             None if upto >= self.by_owner && !full => {
                 self.rooms.insert(room.clone(), Lease::new(nodes, now));
             }
-            // Something is on its way to the owner: its answer comes, too.
+            // A later message is still in flight to the owner, and its reply will carry another lease.
             None => {}
         }
     }
@@ -133,7 +135,7 @@ impl Leases {
 }
 
 impl Slot {
-    /// Publishes for a socket of this node; the answer says nothing of others.
+    /// Publishes a volatile message from this node. The immediate reply does not confirm delivery.
     pub(super) fn publish_volatile(&mut self, frame: Frame, ask: Ask, now: Instant, cx: &mut Context) {
         let number = frame.slot;
         let shown = Arc::new(Frame { term: NO_TERM, ..frame });
@@ -160,7 +162,7 @@ impl Slot {
         cx.outputs.answer(ask, Answer::Published(Ok(Stamp { lineage: 0, n: 0 })));
     }
 
-    /// A message of another node, which takes this one for the owner.
+    /// Handles a volatile message that a peer sent to this node as the owner: forwards it and grants a lease.
     pub(crate) fn relay_volatile(&mut self, from: NodeId, frame: Frame, terms: &Terms, now: Instant, cx: &mut Context) {
         let (number, oseq) = (frame.slot, frame.origin.oseq);
         let Slot::Owner(book) = self else {
@@ -173,7 +175,7 @@ impl Slot {
         grant(book, from, &shown.room, oseq, now, cx);
     }
 
-    /// A message for the members here, from its origin or from the owner.
+    /// Delivers a volatile message from its origin or from the owner to the local members.
     pub(crate) fn deliver_volatile(&self, from: NodeId, frame: &Arc<Frame>, cx: &mut Context) {
         let origin = frame.origin.node;
         let shards = match self {
@@ -183,14 +185,14 @@ impl Slot {
             }
             Slot::Owner(_) | Slot::Follower(_) => return,
         };
-        // Its own members have it.
+        // The origin has already delivered the message to its own members.
         if origin != cx.config.node {
             cx.outputs.deliver(shards.unwrap_or_default(), frame);
         }
     }
 }
 
-/// As owner: gives a message to everybody who wants it, but not back to where it came from.
+/// On the owner: sends a volatile message to the local members and to all subscribed nodes except `without`.
 fn spread(book: &Book, frame: &Arc<Frame>, without: Option<NodeId>, cx: &mut Context) {
     let Some(room) = book.rooms.get(&frame.room) else { return };
     let shards = room.shards;
@@ -199,21 +201,22 @@ fn spread(book: &Book, frame: &Arc<Frame>, without: Option<NodeId>, cx: &mut Con
     cx.outputs.deliver(shards, frame);
 }
 
-/// A lessee wants its lease longer.
+/// Handles a request to renew a lease.
 pub(crate) fn renew_lease(book: Option<&mut Book>, from: NodeId, room: &RoomKey, now: Instant, cx: &mut Context) {
     if !book.is_some_and(|book| grant(book, from, room, ALL, now, cx)) {
         say_lease(from, room, ALL, &[], cx);
     }
 }
 
-/// As owner: tells an origin who wants the room, and that it will hear of changes; `false` if nobody does.
+/// On the owner: grants or renews a lease and sends the subscriber list. Returns `false` if the room has no
+/// subscribers.
 fn grant(book: &mut Book, to: NodeId, room: &RoomKey, upto: u64, now: Instant, cx: &mut Context) -> bool {
     let Some(wanted) = book.grant_lease(room, to, now + KEEP, cx.config.node) else { return false };
     say_lease(to, room, upto, &wanted, cx);
     true
 }
 
-/// Says who wants a room; nobody = there is no lease.
+/// Sends a room's subscriber list to a lease holder. An empty list revokes the lease.
 fn say_lease(to: NodeId, room: &RoomKey, upto: u64, wanted: &[NodeId], cx: &mut Context) {
     let others = wanted.iter().filter(|node| **node != to);
     let nodes: Vec<u8> = others.flat_map(|node| node.0.to_be_bytes()).collect();
@@ -221,7 +224,7 @@ fn say_lease(to: NodeId, room: &RoomKey, upto: u64, wanted: &[NodeId], cx: &mut 
     cx.send(to, room.slot(), Control::Lease { room: room.as_bytes(), upto, nodes }.encode());
 }
 
-/// Tells lessees what has changed in this turn.
+/// Sends lease holders the subscriber lists that changed in this turn.
 pub(crate) fn say_leases(book: &mut Book, cx: &mut Context) {
     for (room, wanted, lessees) in book.changed_leases(cx.config.node) {
         for (lessee, _) in lessees {

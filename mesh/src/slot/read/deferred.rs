@@ -1,9 +1,14 @@
-//! Questions to a new owner that has not shown again what its predecessor may have shown: they wait, a round trip long.
+//! Defers joins, reads and subscriptions at a new owner until it has committed the frames that it inherited. This takes
+//! one round trip.
 //!
-//! Who was shown a frame must not be told of a room that ends before it: he would be given it again as something new.
+//! The previous owner may already have delivered those frames. If a client were given a room position before them, it
+//! would receive them again as new messages. Raft has the same rule: a new leader serves no reads before it has
+//! committed in its own term.
 //!
-//! Invariants: nothing is answered out of a room before all that may have been shown in an earlier term was shown in this
-//! one; what waits is bounded, and is asked anew where the slot changes hands.
+//! Invariants:
+//! - No request about a room is served before every frame that an earlier term may have committed is committed in this
+//!   term.
+//! - The queue of deferred requests is bounded, and they are retried at the new owner if the slot moves.
 
 use super::pending::Asker;
 use crate::{
@@ -12,22 +17,22 @@ use crate::{
     slot::{context::Outputs, log::Range, replication::Owner},
 };
 
-/// Questions of one slot that may wait.
+/// The most deferred requests per slot.
 const EARLY_MAX: usize = 4_096;
 
-/// A question that came early.
+/// A request that waits until the new owner has committed its inherited frames.
 #[derive(Debug)]
 pub(crate) enum Early {
-    /// A node has members of the room.
+    /// Another node subscribes to the room.
     Interest(NodeId, RoomKey),
-    /// Somebody of this node joins or reads.
+    /// A local join or history request.
     Asked(RoomKey, Asker),
-    /// Another node reads, by the driver's name for its request.
+    /// A history request from another node, with the driver's id for it.
     Read(u64, RoomKey, Range),
 }
 
 impl Owner<'_> {
-    /// Whether frames that may have been shown by an earlier owner were not shown by this one yet.
+    /// Whether this owner has yet to commit frames that an earlier owner may have committed.
     fn inherits(&self) -> bool {
         self.seat.lead().is_some_and(|lead| self.book.shown < lead.base)
     }
@@ -55,7 +60,7 @@ impl Early {
     /// Replies that this node cannot serve the request.
     pub(crate) fn refuse(self, outputs: &mut Outputs) {
         match self {
-            // It is said again.
+            // The subscriber retries.
             Early::Interest(..) => {}
             Early::Asked(_, asker) => asker.refuse(outputs),
             Early::Read(request, ..) => Asker::Peer(request).refuse(outputs),

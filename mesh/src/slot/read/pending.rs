@@ -16,15 +16,15 @@ use crate::{
     },
 };
 
-/// A join that waits for the owner.
+/// A join that has not been replied to yet.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct PendingJoin {
     pub(crate) ask: Ask,
     pub(crate) want: Want,
     pub(crate) deadline: Instant,
-    /// The member shows itself, and is told who is there.
+    /// The member joins with presence, so the reply includes the member list.
     pub(crate) present: bool,
-    /// It knows more of the room than this node did, so the owner was asked where the room stands.
+    /// The room's position was requested from the owner for this join, because this node may be behind the client.
     pub(crate) checked: bool,
 }
 
@@ -33,37 +33,38 @@ impl PendingJoin {
         PendingJoin { ask, want, deadline, present, checked: false }
     }
 
-    /// What comes after `n` may be on its way here, and must not be given to it: it was shown some of that, or has to come
-    /// behind it.
+    /// Whether the join must first learn the room's position from the owner. Frames after offset `n` may be in flight
+    /// to this node and must not reach this member: it has already received some of them, or the join must be ordered
+    /// after them.
     pub(crate) fn minds_what_comes(&self, lineage: Option<u64>, n: u64) -> bool {
         self.want == Want::Settled || self.want.position().is_some_and(|(after, of)| of == lineage && after > n)
     }
 }
 
-/// Who waits for a reading.
+/// The party that waits for a history read.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Asker {
-    /// A join of this node.
+    /// A local join.
     Join(PendingJoin),
-    /// A `room:history` of this node.
+    /// A local `room:history` request.
     Page(PendingPage),
-    /// Another node, by the driver's name for its request.
+    /// Another node, with the driver's id for its request.
     Peer(u64),
-    /// A follower whose stream has a gap.
+    /// A subscription that is filling a gap in its stream.
     Stream,
 }
 
-/// A page that somebody of this node waits for.
+/// A local request for a page of history.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct PendingPage {
     pub(super) ask: Ask,
     pub(super) want: Want,
-    /// How long an owner is looked for; `None` where there is no other node.
+    /// Until when the request waits for an owner; `None` on a standalone node.
     pub(super) deadline: Option<Instant>,
 }
 
 impl Asker {
-    /// What somebody of this node wants to see.
+    /// The history that a local request needs; `None` for other requesters.
     pub(crate) fn want(self) -> Option<Want> {
         match self {
             Asker::Join(PendingJoin { want, .. }) | Asker::Page(PendingPage { want, .. }) => Some(want),
@@ -71,7 +72,7 @@ impl Asker {
         }
     }
 
-    /// Until when somebody of this node waits for the answer.
+    /// The deadline of a local request; `None` for other requesters.
     pub(crate) fn deadline(self) -> Option<Instant> {
         match self {
             Asker::Join(join) => Some(join.deadline),
@@ -80,7 +81,7 @@ impl Asker {
         }
     }
 
-    /// Tells whoever waits that there is no answer.
+    /// Replies to the requester that the owner is unavailable.
     pub(crate) fn refuse(self, outputs: &mut Outputs) {
         match self {
             Asker::Join(join) => outputs.answer(join.ask, Answer::Joined(Err(UNREACHABLE))),
@@ -91,14 +92,14 @@ impl Asker {
     }
 }
 
-/// A question to the store or to the owner that has no answer yet.
+/// A history read that is waiting for the store or the owner.
 #[derive(Debug)]
 pub(crate) struct Reading {
     pub(super) room: RoomKey,
     pub(super) asker: Asker,
-    /// What is being read.
+    /// The range being read.
     pub(super) range: Range,
-    /// The room when the question was taken; `None` = the owner says.
+    /// The room's state when the read started; `None` if the owner's reply provides it.
     pub(super) facts: Option<RoomFacts>,
     pub(super) found: Found,
     pub(super) attempts: u8,
@@ -116,7 +117,7 @@ impl Reading {
 pub(crate) struct Reads {
     /// By the id of their `Output::Read` or `Output::Fetch`.
     running: HashMap<u64, Reading>,
-    /// What people of this node asked and nobody answered.
+    /// Local joins and history requests that failed and are retried at the next tick.
     unheard: Vec<(RoomKey, Asker)>,
 }
 
@@ -144,12 +145,12 @@ impl Reads {
         std::mem::take(&mut self.unheard)
     }
 
-    /// Readings of a slot that changed hands; they have to be started again.
+    /// Removes and returns the pending reads of a slot whose owner changed. The caller must restart them.
     pub(crate) fn take_slot(&mut self, number: u16) -> Vec<(RoomKey, Asker)> {
         self.take(|reading| reading.room.slot() == number)
     }
 
-    /// Tells people of this node who have waited long enough, be it for a reading or for an owner that inherits.
+    /// Times out the local requests that wait for a read, or for a new owner to commit its inherited frames.
     pub(crate) fn give_up(&mut self, terms: &mut Terms, now: Instant, outputs: &mut Outputs) {
         let is_late = |asker: Asker| asker.deadline().is_some_and(|until| until <= now);
         let mut askers: Vec<Asker> =

@@ -40,9 +40,10 @@ pub(crate) use source::{accept_store_loss, serve_page, serve_scanned};
 #[derive(Debug, Default)]
 pub(crate) struct Backfill {
     requests: Requests,
-    /// Slots with frames on this node's disk in which it is neither owner nor replica.
+    /// Slots that have frames on this node's disk although this node is neither their owner nor their replica.
     offers: BTreeMap<u16, Offer>,
-    /// Slots of which this replica's disk may have what the owner lacks, and what is to be written when that is settled.
+    /// Slots for which this replica's disk may hold frames that the owner lacks. Each has the newly committed frames,
+    /// which are buffered until that is resolved.
     pasts: BTreeMap<u16, Vec<Arc<Frame>>>,
 }
 
@@ -56,8 +57,9 @@ fn source_of(seat: &Seat, copy: &Copy) -> Option<NodeId> {
 }
 
 impl Backfill {
-    /// The replica meets the owner of its term, who has committed up to `at`, a frame and the term that stamped it. The replica
-    /// keeps its book if that agrees with the owner's, and otherwise starts an empty one behind that frame.
+    /// Starts the backfill when the owner of the term first contacts the replica. `at` is the owner's commit offset and
+    /// the term of that frame. As in Raft's log matching, the replica keeps its log if it agrees at that offset, and
+    /// otherwise starts an empty log after it.
     pub(crate) fn begin_copy(
         &mut self,
         number: u16,
@@ -69,7 +71,7 @@ impl Backfill {
     ) {
         let Some(copy) = terms.copy_mut(number) else { return };
         (copy.met, copy.base) = (true, base.max(at.0));
-        // The book may go on behind that frame, but only in the owner's lineage.
+        // The log may extend beyond that offset, but only in the owner's epoch.
         let goes_on = |book: &Book| book.starts.of(book.n).is_some_and(|last| last.lineage == term.lineage);
         let agrees =
             |book: &Book| book.n >= at.0 && book.starts.of(at.0) == Some(at.1) && (book.n == at.0 || goes_on(book));
@@ -107,7 +109,7 @@ impl Backfill {
     pub(crate) fn continue_copy(&mut self, number: u16, terms: &mut Terms, cx: &mut Context) {
         let Some(copy) = terms.copy_mut(number).filter(|copy| copy.met) else { return };
         if let (Hole::Closed, false, Some(book)) = (&copy.hole, cx.disk.is_complete(number), &copy.book) {
-            // The store lost frames that it had.
+            // The store has lost frames, so the backfill starts again.
             copy.fence = book.shown;
             copy.restart();
         }
@@ -140,7 +142,7 @@ impl Backfill {
         }
     }
 
-    /// The page that the slot needs next, and the node that has it.
+    /// The page that the slot needs next, and the node to request it from.
     fn next_page(&self, number: u16, terms: &Terms, cx: &Context) -> Option<(NodeId, PageRequest)> {
         let seat = terms.get(number)?;
         let Role::Copies(copy) = &seat.role else {
@@ -155,7 +157,8 @@ impl Backfill {
         ))
     }
 
-    /// The source of the pages so far is silent or refuses: the backfill starts again with another.
+    /// Switches the backfill to another source, because the current one is unresponsive or refuses. An unfinished
+    /// backfill starts again.
     pub(crate) fn turn_to(&mut self, number: u16, source: Source, terms: &mut Terms) {
         let Some(copy) = terms.copy_mut(number) else { return };
         if copy.source != source && copy.hole != Hole::Closed {
@@ -166,7 +169,7 @@ impl Backfill {
         copy.source = source;
     }
 
-    /// The reply to a request; `false` if that was no backfill request.
+    /// Handles the reply to a backfill request. Returns `false` if `read` is not a backfill request.
     pub(crate) fn handle_copied(
         &mut self,
         read: u64,
@@ -225,7 +228,7 @@ impl Backfill {
                     cx.disk.mark(number, lineage, (!is_last).then_some(next), &mut cx.outputs);
                 }
             }
-            // It is the reply to another kind of request.
+            // The page does not match the current step of the backfill.
             (Page::Rooms(_) | Page::Disk(_), _) => return,
         }
         cx.stats.progress.advance();
@@ -271,13 +274,13 @@ impl Backfill {
         self.offers.remove(&number);
         self.requests.cancel(number);
         if !is_replica {
-            // Whoever leads now has what waited to be written here.
+            // The owner has the frames that were buffered here.
             self.pasts.remove(&number);
         }
     }
 }
 
-/// Marks a replica's disk as incomplete behind its prefix of the log. This must precede the append of newer frames.
+/// Marks a replica's disk as incomplete after its prefix of the log. This must precede the append of newer frames.
 fn open_hole(number: u16, terms: &Terms, cx: &mut Context) {
     if let Some(Seat { term, role: Role::Copies(_), .. }) = terms.get(number) {
         let prefix = cx.disk.prefix(number, term.id.lineage).unwrap_or(0);

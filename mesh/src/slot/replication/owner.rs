@@ -51,7 +51,7 @@ impl<'a> Owner<'a> {
         self.send_tail();
     }
 
-    /// Says to those members that have not answered yet that this node leads.
+    /// Sends the start of the term to the replica and the witness, unless they have already acked it.
     pub(crate) fn say_began(&mut self) {
         let Owner { number, seat, book, cx } = self;
         let (term, Some(lead)) = (seat.term, seat.lead()) else { return };
@@ -64,7 +64,7 @@ impl<'a> Owner<'a> {
         }
     }
 
-    /// Sends again what the replica has not acked.
+    /// Resends the frames that the replica has not acked.
     pub(crate) fn send_tail(&mut self) {
         if let Some(lead) = self.seat.lead_mut() {
             lead.sent = 0;
@@ -89,7 +89,7 @@ impl<'a> Owner<'a> {
         }
     }
 
-    /// Tells those of this node who have waited long enough for a slot that it leads, also while it gives way.
+    /// Times out the local publishes that wait in a slot that this node owns, also during a handover or a merge.
     pub(crate) fn give_up_publishes(&mut self, now: Instant) {
         for ask in self.book.overdue(now) {
             self.cx.outputs.answer(ask, Answer::Published(Err(Refusal::Timeout)));

@@ -39,7 +39,7 @@ impl Seat {
         matches!(&self.role, Role::Copies(copy) if !copy.met)
     }
 
-    /// A frame to keep.
+    /// On the replica: appends a frame from the owner and schedules an ack.
     pub(crate) fn handle_keep(&mut self, from: NodeId, id: TermId, frame: Frame, bytes: Bytes, cx: &mut Context) {
         let number = frame.slot;
         let owner = self.term.triple.owner;
@@ -61,12 +61,12 @@ impl Seat {
 
     /// Whether a commit notice from that node in that term applies to the frames held here.
     pub(crate) fn trusts(&self, from: Life, id: TermId) -> bool {
-        // Until a replica has met this owner, the uncommitted frames of its book may differ from the owner's.
+        // Until this owner has contacted the replica, the replica's uncommitted frames may differ from the owner's.
         let is_unmet = matches!(&self.role, Role::Copies(copy) if !copy.met);
         self.term.id == id && self.term.triple.owner == from && !is_unmet
     }
 
-    /// Frames up to there were shown: they are history here, too.
+    /// Commits this node's copy up to offset `n`, and writes those frames to the store.
     pub(crate) fn note_shown(
         &mut self,
         number: u16,

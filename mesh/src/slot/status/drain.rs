@@ -19,8 +19,9 @@ impl HandoverWatch {
         HandoverWatch { timeout, fewest_held: u32::MAX, progress: 0, advanced_at: now }
     }
 
-    /// Takes the latest figures of all shards. The handover advances when fewer slots are held than ever before, or when any node
-    /// copies history: the replicas that this node waits for may be queued behind those of another draining node.
+    /// Takes the latest totals of all shards, and returns whether the handover has stalled. It advances when fewer
+    /// slots are held than ever before, or when any node copies history: the replicas that this node waits for may be
+    /// queued behind those of another draining node.
     pub fn has_stalled(&mut self, handover: Handover, now: Instant) -> bool {
         if handover.held < self.fewest_held || handover.progress > self.progress {
             (self.fewest_held, self.progress) = (handover.held.min(self.fewest_held), handover.progress);

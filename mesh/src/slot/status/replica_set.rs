@@ -1,6 +1,6 @@
-//! Who really has the seats of a slot: what this node knows of it, and what all nodes know together.
+//! Reports a slot's replica set as this node knows it, and picks the most reliable of several nodes' reports.
 //!
-//! Invariant: whoever leads a slot knows best; what others have heard of it may be old, and is believed only if nobody leads.
+//! Invariant: the owner's report wins. Other nodes' reports may be stale, and are used only if no node owns the slot.
 
 use std::cmp::Reverse;
 
@@ -14,13 +14,13 @@ pub(super) fn sole_term(id: TermId, owner: Life) -> Term {
 }
 
 impl Seats {
-    /// The best of what several nodes know; the default if none knows anything. Of two that lead, it is the one that stays
-    /// when they find together.
+    /// The most reliable of several nodes' reports, or the default if none knows a term. Between owners of two epochs,
+    /// this picks the one that will win the merge.
     pub fn best(known: impl IntoIterator<Item = Seats>) -> Seats {
         known.into_iter().fold(Seats::default(), |best, other| if other.is_better(&best) { other } else { best })
     }
 
-    /// The node that said this leads the slot.
+    /// Whether the reporting node owns the slot.
     pub fn leads(&self) -> bool {
         matches!(self.part, Part::Owner { .. })
     }
@@ -32,7 +32,7 @@ impl Seats {
             (Some(mine), Some(theirs)) if self.leads() && other.leads() && mine.id.lineage != theirs.id.lineage => {
                 mine.outranks(&theirs)
             }
-            // The owner knows more of its own term than the others of its triple do.
+            // The owner knows more about its term than the other members of the replica set.
             (Some(mine), Some(theirs)) => {
                 let rank = |seats: &Seats, term: &Term| (seats.leads(), term.id.number, Reverse(part_rank(seats.part)));
                 rank(self, &mine) > rank(other, &theirs)
@@ -41,7 +41,7 @@ impl Seats {
     }
 }
 
-/// Who holds a copy knows whether it is whole.
+/// Ranks reports by role, lowest first. Only a node that holds a copy knows whether it is in sync.
 fn part_rank(part: Part) -> u8 {
     match part {
         Part::Owner { .. } => 0,
@@ -70,7 +70,7 @@ mod tests {
         for order in [[leads, heard[0], heard[1]], [heard[0], leads, heard[2]], [heard[2], heard[1], leads]] {
             assert_eq!(Seats::best(order), leads);
         }
-        assert_eq!(Seats::best(heard), heard[1], "of those that have heard, the replica knows its copy");
+        assert_eq!(Seats::best(heard), heard[1], "without an owner, the replica's report wins");
         assert_eq!(Seats::best([]), Seats::default());
     }
 

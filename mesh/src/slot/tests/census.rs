@@ -1,4 +1,4 @@
-//! What operators are told of slots in numbers.
+//! Tests of the slot metrics that operators see.
 
 use super::*;
 
@@ -18,7 +18,7 @@ fn what_waits_for_its_second_copy_says_since_when() {
 
 #[test]
 fn a_namespace_is_counted_once_in_the_cluster_as_long_as_somebody_is_in_it() {
-    // All slots are swept once in so many seconds.
+    // Every slot is swept within this time.
     const SWEPT: Duration = Duration::from_secs(17);
     let mut world = World::new(3);
     let count = |world: &World| world.nodes.iter().map(|node| node.slots.namespaces()).sum::<usize>();

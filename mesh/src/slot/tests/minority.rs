@@ -1,4 +1,5 @@
-//! `cluster.minority = "read_only"`: who has no two of three votes takes no publishes, and is read.
+//! Tests of `cluster.minority = "read_only"`: an owner without two of three votes refuses publishes and still serves
+//! history.
 
 use super::*;
 
@@ -9,14 +10,14 @@ fn the_smaller_side_of_a_cut_refuses_and_is_read() {
     world.join(0, &room, Want::Nothing);
     let first = world.publish(0, &room, "before");
     world.pass(Duration::from_secs(1));
-    assert!(matches!(world.published(0, first), Some(Ok(_))), "a room that is new has all votes");
+    assert!(matches!(world.published(0, first), Some(Ok(_))), "a new slot has a quorum");
 
     world.cut_first_off();
     let early = world.publish(0, &room, "early");
     world.pass(Duration::from_secs(7));
     let (smaller, larger) = (world.publish(0, &room, "smaller"), world.publish(1, &room, "larger"));
     world.pass(Duration::from_secs(1));
-    assert_eq!(world.published(0, early), Some(Err(Refusal::Timeout)), "nobody could say yet who is cut off");
+    assert_eq!(world.published(0, early), Some(Err(Refusal::Timeout)), "the partition was not detected yet");
     assert_eq!(world.published(0, smaller), Some(Err(Refusal::NoQuorum)));
     assert!(matches!(world.published(1, larger), Some(Ok(_))));
     let read = |world: &mut World, node| {

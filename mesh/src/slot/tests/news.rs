@@ -1,8 +1,8 @@
-//! What an owner tells of its rooms as a whole.
+//! Tests of the room occupancy changes that an owner reports.
 
 use super::*;
 
-/// What the nodes told since the last call, as "+room" and "-room".
+/// The changes that the nodes reported since the last call, as "+room" and "-room".
 fn told(world: &mut World) -> Vec<String> {
     let news = world.nodes.iter_mut().flat_map(|node| node.slots.take_news());
     news.map(|news| match news {
@@ -12,7 +12,7 @@ fn told(world: &mut World) -> Vec<String> {
     .collect()
 }
 
-/// Three nodes that tell, and a room that the second owns.
+/// Three nodes that track occupancy, and a room that the second one owns.
 fn telling() -> (World, RoomKey) {
     let (mut world, room) = (World::new(3), room_of(1, 3));
     world.nodes.iter_mut().for_each(|node| node.slots.keep_news());

@@ -1,12 +1,12 @@
-//! Hot rooms behind slow lines: what waits, what passes, and who is not waited for.
+//! Tests of backpressure: busy rooms behind slow network links.
 
 use super::*;
 use crate::LANE_SOFT_BYTES;
 
-/// Messages of a flood, of 4 KiB each: more than a lane holds.
+/// The number of 4 KiB messages in a flood, which is more than a lane holds.
 const FLOOD: usize = 800;
 
-/// Three nodes, and rooms of different slots in one lane that the first owns, with members on the third of their triple.
+/// Three nodes, and rooms that share one lane. The first node owns their slots, and their members are on the witness.
 struct Scene {
     world: World,
     rooms: Vec<RoomKey>,
@@ -35,7 +35,8 @@ impl Scene {
         (0..FLOOD).map(|n| self.world.publish(from, &self.rooms[room], &format!("{n:4096}"))).collect()
     }
 
-    /// A millisecond in which the `slow` wire carries so many frames and the others all; the most that waited in it.
+    /// Simulates one millisecond in which the `slow` link transfers `frames` frames and the other links transfer all.
+    /// Returns the bytes that were queued on the slow link.
     fn step(&mut self, slow: (u16, u16), frames: usize) -> usize {
         let world = &mut self.world;
         world.now += Duration::from_millis(1);
@@ -65,7 +66,7 @@ fn a_hot_room_goes_no_faster_than_the_line_to_its_members_and_a_quiet_one_passes
     assert_eq!(scene.world.nodes[0].slots.waiting_for_lanes(), 1);
     let quiet = scene.world.publish(0, &scene.rooms[1], "quiet");
     (0..5).for_each(|_| _ = scene.step(slow, 0));
-    assert!(matches!(scene.world.published(0, quiet), Some(Ok(_))), "it waited behind the hot room");
+    assert!(matches!(scene.world.published(0, quiet), Some(Ok(_))), "the quiet room waited behind the hot room");
     most = (0..FLOOD + 100).map(|_| scene.step(slow, 1)).fold(most, usize::max);
     assert!(most < LANE_SOFT_BYTES / 4, "{most} bytes waited in the lane");
     assert_eq!((scene.got(0) - before, scene.world.nodes[0].slots.waiting_for_lanes()), (FLOOD, 0));
@@ -138,7 +139,7 @@ fn a_room_that_never_pauses_is_handed_over_all_the_same() {
 fn an_owner_that_was_followed_does_not_say_of_what_it_stamped_that_it_had_no_effect() {
     let mut scene = Scene::of(1);
     let tokens: Vec<u64> = (0..1_200).map(|n| scene.world.publish(0, &scene.rooms[0], &n.to_string())).collect();
-    // The replica gets them all, and its ack is lost with the links.
+    // The replica receives all frames, and its ack is lost with the links.
     scene.world.perform(0);
     while scene.world.carry((0, 1)) {}
     scene.world.cut(0, 1);

@@ -1,4 +1,4 @@
-//! `room:history` page by page, where one answer cannot hold everything.
+//! Tests of `room:history` paging when one reply cannot hold the whole history.
 
 use super::*;
 use crate::{slot::log::Reply, wire::request::Request};
@@ -11,7 +11,7 @@ fn payloads(history: &History) -> Vec<String> {
     history.frames.iter().map(|frame| String::from_utf8_lossy(&frame.payload).into_owned()).collect()
 }
 
-/// A world where node 0 owns the room, keeps next to nothing in memory, and reads at most `page_max` frames at a time.
+/// A two-node cluster in which node 0 owns the room, has these `limits`, and reads at most `page_max` frames at a time.
 fn world_with(limits: Limits, page_max: usize) -> (World, RoomKey) {
     let mut world = World::new(2);
     world.cut(0, 1);
@@ -32,7 +32,7 @@ fn publish_all(world: &mut World, room: &RoomKey, range: std::ops::Range<u32>) -
     tokens.into_iter().map(|token| world.published(0, token).unwrap().unwrap()).collect()
 }
 
-/// Everything a client of `node` sees that reads on until nothing is further, and whether it was told of a gap.
+/// Pages through a room's history as a client of `node`. Returns the payloads, and whether any page reported a gap.
 fn read_through(
     world: &mut World,
     node: u16,
@@ -44,7 +44,7 @@ fn read_through(
     let mut since = start.map(|stamp| (stamp.n, Some(stamp.lineage)));
     for _ in 0..100 {
         let history = world.history(node, room, Want::Page { limit: 5, since, reverse });
-        assert!(!history.frames.is_empty(), "a page promised more than there was");
+        assert!(!history.frames.is_empty(), "the previous page was incomplete, but this one is empty");
         seen.extend(payloads(&history));
         gap |= history.gap;
         if history.complete {
@@ -140,8 +140,8 @@ fn the_cursor_of_an_answer_is_not_ahead_of_its_items() {
         Request::History { room: room.as_bytes(), after, upto, of, count, newest: true, size: 10, oldest_ms: 0 };
     let now_ms = world.now_ms;
     world.nodes[0].slots.handle_history_request(7, &request.encode());
-    let Some(Output::Read { read, upto, .. }) = world.nodes[0].slots.poll_output() else { panic!("nothing is read") };
-    // While the store reads, the room goes on.
+    let Some(Output::Read { read, upto, .. }) = world.nodes[0].slots.poll_output() else { panic!("no store read was requested") };
+    // Another message is published while the store is reading.
     let found = Found { frames: world.nodes[0].store.iter().filter(|f| f.n <= upto).cloned().collect(), more: false };
     publish_all(&mut world, &room, 4..5);
     world.nodes[0].slots.handle_read(read, Some(found), now_ms);
@@ -151,8 +151,8 @@ fn the_cursor_of_an_answer_is_not_ahead_of_its_items() {
     assert_eq!(facts.last, facts.head);
 }
 
-/// Rooms that begin with "short" keep three frames for a minute, those with "none" nothing, all others what everybody keeps;
-/// those with "session" show three frames of it for a minute.
+/// Retention by room name. Rooms that start with "short" retain three frames for a minute, those with "none" nothing,
+/// and all others the default. Rooms that start with "session" expose only three frames for a minute.
 #[derive(Debug)]
 struct ByName;
 
@@ -188,7 +188,7 @@ fn rooms_may_keep_more_or_less_than_others() {
     let page = Want::Page { limit: 100, since: None, reverse: false };
     let shown = |world: &mut World| rooms.each_ref().map(|room| world.history(0, room, page).frames.len());
     assert_eq!(shown(&mut world), [3, 0, 10]);
-    assert!(world.nodes[0].store.iter().all(|frame| frame.room != rooms[1]), "nothing of it reaches the store");
+    assert!(world.nodes[0].store.iter().all(|frame| frame.room != rooms[1]), "a room without history was written to the store");
     world.pass(Duration::from_secs(70));
     assert_eq!(shown(&mut world), [0, 0, 10], "after a minute");
 }
@@ -245,8 +245,8 @@ fn whoever_was_acked_elsewhere_finds_the_message_on_every_node_that_reaches_the_
     world.perform(replica);
     world.carry((replica, 0));
     world.perform(0);
-    assert!(matches!(world.published(0, token), Some(Ok(_))), "acked, and still on its way to the third node");
-    // Its memory has as many as are asked for, but not the newest.
+    assert!(matches!(world.published(0, token), Some(Ok(_))), "the publish must be acked while it is still in flight to the third node");
+    // That node's memory holds enough frames for the page, but not the newest one.
     let page = Want::Page { limit: 2, since: None, reverse: false };
     assert_eq!(payloads(&world.history(watches, &room, page)), texts(1..3));
 }

@@ -1,19 +1,19 @@
-//! Who is present, as every member on every node sees it: a list and the changes after it always add up, and when nothing
-//! moves any more everybody sees the same.
+//! Tests of presence: each member's initial list and later events are consistent, and all members converge on the same
+//! list.
 
 use proptest::{prelude::*, test_runner::RngSeed};
 
 use super::{super::presence::Member, *};
 
-/// How long members of a node that cannot be reached stay.
+/// The grace period for members of an unreachable node.
 const GHOST: Duration = Duration::from_secs(10);
 
-/// What members that show themselves have been told, by room and member.
+/// The presence list that each local member has built from its events, by room and member.
 #[derive(Debug, Default)]
 pub(super) struct Onlookers {
     joining: BTreeMap<u64, (RoomKey, ByteString)>,
     views: BTreeMap<(RoomKey, ByteString), BTreeSet<ByteString>>,
-    /// Changes that were told, in order: "+id" and "-id".
+    /// The presence events in order, as "+id" and "-id".
     told: Vec<String>,
 }
 
@@ -21,9 +21,9 @@ impl Onlookers {
     pub(super) fn answer(&mut self, token: u64, answer: &Answer) {
         let Some(who) = self.joining.remove(&token) else { return };
         if let Answer::Joined(Ok(History { members: Some(members), .. })) = answer {
-            assert!(members.contains(&body(&who.1)), "the list of {who:?} does not show it");
+            assert!(members.contains(&body(&who.1)), "the list sent to {who:?} does not include that member");
             let view: BTreeSet<ByteString> = members.iter().cloned().collect();
-            assert_eq!(view.len(), members.len(), "a list shows somebody twice");
+            assert_eq!(view.len(), members.len(), "a list has a duplicate member");
             self.views.insert(who, view);
         }
     }
@@ -33,7 +33,7 @@ impl Onlookers {
         self.told.push(format!("{}{id}", if *joined { '+' } else { '-' }));
         for ((_, onlooker), view) in self.views.iter_mut().filter(|((of, _), _)| of == room) {
             let new = if *joined { view.insert(body.clone()) } else { view.remove(body) };
-            assert!(new, "{onlooker} is told twice of {change:?}");
+            assert!(new, "{onlooker} received {change:?} twice");
         }
     }
 }
@@ -43,7 +43,7 @@ fn body(id: &ByteString) -> ByteString {
 }
 
 impl World {
-    /// The member `id` of `node` joins and shows itself.
+    /// Joins the member `id` on `node` with presence.
     fn show(&mut self, node: u16, room: &RoomKey, id: &str) -> u64 {
         let (token, now, now_ms) = (self.token(), self.now, self.now_ms);
         let at = &mut self.nodes[usize::from(node)];
@@ -59,12 +59,12 @@ impl World {
         let at = &mut self.nodes[usize::from(node)];
         let who = (room.clone(), ByteString::from(id));
         at.onlookers.views.remove(&who);
-        // Joins under way make no member any more.
+        // A pending join of this member no longer creates a view.
         at.onlookers.joining.retain(|_, joining| *joining != who);
         at.slots.handle_depart(room, &id.into(), 0, now, now_ms);
     }
 
-    /// What the member `id` of `node` sees.
+    /// The presence list that the member `id` on `node` sees.
     fn sees(&self, node: u16, room: &RoomKey, id: &str) -> Vec<String> {
         let view = &self.nodes[usize::from(node)].onlookers.views[&(room.clone(), ByteString::from(id))];
         view.iter().map(|body| body.trim_start_matches("body of ").to_owned()).collect()
@@ -74,7 +74,7 @@ impl World {
         std::mem::take(&mut self.nodes[usize::from(node)].onlookers.told)
     }
 
-    /// The others learn which process of the node they are about to link to.
+    /// Announces the generation of `node` to the other nodes, as before a new link.
     fn generation(&mut self, node: u16, generation: u64) {
         let (now, now_ms) = (self.now, self.now_ms);
         for (_, other) in (0..).zip(&mut self.nodes).filter(|(other, _)| *other != node) {
@@ -185,7 +185,7 @@ fn anybody_may_ask_who_is_there_and_hears_whether_that_is_all() {
     assert_eq!(
         world.roster(1, &room),
         (all, true),
-        "the owner cannot be reached: what is known, and that it is not all"
+        "with the owner unreachable, the local list is returned as partial"
     );
     assert_eq!(world.roster(2, &room), (vec![], true));
 }
@@ -200,7 +200,7 @@ fn members_of_a_node_that_is_gone_leave() {
     world.cut(0, 2);
     world.cut(1, 2);
     world.pass(GHOST - Duration::from_millis(100));
-    assert_eq!(world.sees(0, &room, "a"), ["a", "b", "c"], "a ghost");
+    assert_eq!(world.sees(0, &room, "a"), ["a", "b", "c"], "the member is in its grace period");
     assert_eq!(world.roster(0, &room), (["a", "b", "c"].map(String::from).to_vec(), true), "some may be gone");
     world.pass(Duration::from_millis(200));
     assert_eq!(world.sees(0, &room, "a"), ["a", "b"]);
@@ -208,12 +208,12 @@ fn members_of_a_node_that_is_gone_leave() {
     assert_eq!(world.roster(1, &room), (vec!["a".to_owned(), "b".to_owned()], false));
     world.connect(0, 2);
     world.pass(Duration::from_secs(2));
-    assert_eq!(world.sees(0, &room, "a"), ["a", "b", "c"], "the cut healed after all");
+    assert_eq!(world.sees(0, &room, "a"), ["a", "b", "c"], "the member is listed again after the partition");
 }
 
 #[test]
 fn who_comes_back_on_another_node_in_time_has_neither_left_nor_come() {
-    // Told by the owner itself, and by one that only hears of it; once with the whole list, once as a change.
+    // Observe the events on the owner and on a subscriber, once through a full list and once as a single change.
     for owner in [0, 1] {
         let (mut world, room) = (World::settled(), room_of(owner, 3));
         for (node, id) in [(0, "a"), (1, "b"), (2, "c"), (2, "d")] {
@@ -233,7 +233,7 @@ fn who_comes_back_on_another_node_in_time_has_neither_left_nor_come() {
         assert_eq!(world.sees(0, &room, "a"), ["a", "b", "c"]);
         world.hide(1, &room, "c");
         world.settle();
-        assert_eq!(world.told(0), ["-c"], "owner {owner}: it belongs to its new node");
+        assert_eq!(world.told(0), ["-c"], "owner {owner}: the member belongs to its new node");
     }
 }
 
@@ -278,7 +278,7 @@ fn the_last_member_of_a_node_that_left_during_a_cut_leaves_when_it_is_back() {
     assert_eq!(world.sees(0, &room, "a"), ["a", "c"]);
     world.connect(0, 2);
     world.pass(Duration::from_secs(2));
-    assert_eq!(world.sees(0, &room, "a"), ["a"], "long before a ghost's time is over");
+    assert_eq!(world.sees(0, &room, "a"), ["a"], "the member must leave long before the grace period ends");
 }
 
 #[test]
@@ -289,8 +289,8 @@ fn a_node_that_is_back_before_it_knows_its_owner_has_made_nobody_leave() {
     }
     world.settle();
     (0..3).for_each(|node| drop(world.told(node)));
-    // The owner sleeps: the others go on without it, it has noticed nothing when it wakes.
-    // What they told it meanwhile reaches it then.
+    // The owner is paused. The others continue without it, and it has noticed nothing when it resumes. Their messages
+    // reach it then.
     world.view(&[0, 1]);
     world.settle();
     world.cut(0, 2);
@@ -330,13 +330,13 @@ fn another_process_of_a_node_has_none_of_its_members() {
     world.generation(2, 2);
     world.show(2, &room, "d");
     world.pass(Duration::from_secs(2));
-    assert_eq!(world.sees(0, &room, "a"), ["a", "b", "d"], "the same process again changes nothing");
+    assert_eq!(world.sees(0, &room, "a"), ["a", "b", "d"], "announcing the same generation again changes nothing");
 }
 
 #[test]
 fn a_dead_owners_members_are_ghosts_at_the_next_one_whatever_it_knew() {
     for (first, shown) in [(true, [0, 1]), (false, [0, 1])] {
-        // `next` has a member of its own.
+        // With `first`, the next owner has a member of its own.
         let (mut world, room) = (World::settled(), room_of(2, 3));
         let next = Table::build(&[NodeId(0), NodeId(1)]).owner(room.slot()).unwrap().0;
         let members: Vec<u16> = shown.into_iter().filter(|node| first || *node != next).chain([2]).collect();
@@ -346,7 +346,7 @@ fn a_dead_owners_members_are_ghosts_at_the_next_one_whatever_it_knew() {
         world.settle();
         let watcher = members[0];
         world.told(watcher);
-        // The view changes before the links to the dead node are seen to break.
+        // The view changes before the links to the dead node go down.
         world.view(&[0, 1]);
         world.pass(Duration::from_secs(3));
         world.cut(0, 2);
@@ -354,7 +354,7 @@ fn a_dead_owners_members_are_ghosts_at_the_next_one_whatever_it_knew() {
         world.pass(Duration::from_secs(6));
         assert_eq!(world.told(watcher), Vec::<String>::new());
         assert_eq!(world.sees(watcher, &room, &watcher.to_string()).len(), members.len());
-        // A silent owner is followed after a second, and the next one hears everybody first.
+        // Failover takes a second, and the new owner first waits for the nodes to resend their members.
         world.pass(Duration::from_secs(7));
         assert_eq!(world.told(watcher), ["-2"]);
     }
@@ -381,7 +381,7 @@ fn a_room_that_changes_hands_keeps_no_ghost_longer() {
     assert!(matches!(leads, Some(Slot::Follower(_))), "the room was not handed over");
     assert!((0..2).all(|node| world.told(node).is_empty()));
     world.pass(Duration::from_secs(3));
-    assert!((0..2).all(|node| world.told(node) == ["-c"]), "a ghost stays because its room moved");
+    assert!((0..2).all(|node| world.told(node) == ["-c"]), "the handover extended the grace period");
 }
 
 #[test]
@@ -400,7 +400,7 @@ fn another_owner_hears_everybody_before_it_says_who_is_there() {
     world.pass(GHOST + Duration::from_secs(1));
     for (node, id) in [(0, "a"), (1, "b")] {
         assert_eq!(world.sees(node, &room, id), ["a", "b"], "owner {next}");
-        assert_eq!(world.told(node), ["-c"], "those who stayed did not seem to leave");
+        assert_eq!(world.told(node), ["-c"], "the remaining members must cause no leave events");
     }
 }
 
@@ -441,7 +441,7 @@ fn a_node_that_is_slow_to_see_the_new_owner_makes_nobody_leave_and_who_left_mean
         world.settle();
     }
     (0..3).for_each(|node| world.cut(node, 3));
-    // Its only member leaves while nobody owns the room, and it forgets the room.
+    // This node's only member leaves while the room has no owner, so the node drops the room.
     world.hide(other, &room, "goes");
     (0..3).for_each(|node| drop(world.told(node)));
     for (node, wait) in [(next, 0), (other, 2), (slow, 2)] {
@@ -475,7 +475,7 @@ fn a_full_lane_loses_no_change_for_good() {
     world.show(0, &room, "a");
     world.show(1, &room, "b");
     world.settle();
-    // The owner's change for node 1 finds its lane full, as the member's word on its way to the owner does later.
+    // First the owner's change for node 1 finds the lane full, then node 1's new member on its way to the owner.
     for (to, node, id) in [(1, 0, "x"), (0, 1, "y")] {
         world.nodes[to].refuses_control = 1;
         world.show(node, &room, id);
@@ -500,8 +500,8 @@ fn a_member_whose_word_was_lost_is_listed_though_the_others_of_its_node_have_lef
     assert_eq!(world.sees(2, &room, "c"), ["c", "lost"]);
 }
 
-/// Fills a room of node 0 with that many members, of whom a list says an id of four bytes and a body. On either node one
-/// more is refused, until somebody has left.
+/// Fills a room of node 0 with `members` members, each with a four-byte id and a body of `body_bytes`. Asserts that
+/// both nodes refuse one more until a member leaves.
 fn assert_bound(members: usize, body_bytes: usize) {
     for node in [0, 1] {
         let (mut world, room) = (World::settled(), room_of(0, 3));
@@ -596,7 +596,7 @@ fn run(steps: Vec<Step>) {
             }
             Step::Mend(_) => {}
             Step::Refuse(node, frames) => world.nodes[usize::from(node)].refuses_control = frames,
-            // The third node, which owns the room while it is there, goes and comes back.
+            // The third node, which owns the room while it is in the view, leaves or rejoins the view.
             Step::View(whole) => world.view(if whole { &[0, 1, 2] } else { &[0, 1] }),
             Step::Carry(a, b) => {
                 world.carry((a, b));
@@ -616,7 +616,8 @@ fn run(steps: Vec<Step>) {
     }
     world.view(&[0, 1, 2]);
     world.pass(Duration::from_secs(8));
-    // A join that was refused while a link was broken is made again, as a client would; the others are already there.
+    // Retry the joins that were refused while a link was down, as a client would. For the other members this changes
+    // nothing.
     for (node, id) in &there {
         world.show(*node, &room, id);
     }
@@ -628,7 +629,7 @@ fn run(steps: Vec<Step>) {
     }
     for node in 0..3 {
         let (members, partial) = world.roster(node, &room);
-        assert_eq!(members.iter().map(String::as_str).collect::<BTreeSet<_>>(), everybody, "as node {node} says");
+        assert_eq!(members.iter().map(String::as_str).collect::<BTreeSet<_>>(), everybody, "as node {node} reports it");
         assert!(!partial);
     }
 }

@@ -1,4 +1,4 @@
-//! Random schedules: joins, leaves, publishes, full lanes, broken and mended links in any order, on three nodes.
+//! Property tests on three nodes: joins, leaves, publishes, full lanes and link failures in random order.
 
 use proptest::{prelude::*, test_runner::RngSeed};
 
@@ -35,7 +35,7 @@ fn step() -> impl Strategy<Value = Step> {
     ]
 }
 
-/// The link opposite of a node.
+/// The link between the two nodes other than `of`.
 fn link(of: u16) -> (u16, u16) {
     ((of + 1) % 3, (of + 2) % 3)
 }
@@ -93,7 +93,7 @@ fn run(steps: Vec<Step>) {
     once(&world, &room);
 }
 
-/// What one node publishes is stamped in the order in which it was published.
+/// Asserts that each node's publishes got their offsets in publish order.
 fn in_order(world: &World, owner: usize) {
     let mut newest: BTreeMap<NodeId, u64> = BTreeMap::new();
     for frame in world.stored(owner) {
@@ -103,8 +103,8 @@ fn in_order(world: &World, owner: usize) {
     }
 }
 
-/// Every member saw, since its fence, all that was stamped, whoever did, or was told of a gap: two broken links leave a node
-/// alone, and then a lineage may end.
+/// Asserts that every member received all frames since its join, or a gap notice. Two broken links isolate a node,
+/// which may end the epoch.
 fn complete(world: &World, owner: usize, room: &RoomKey) {
     let stamped: Vec<(u64, String)> = world
         .stored(owner)
@@ -114,7 +114,7 @@ fn complete(world: &World, owner: usize, room: &RoomKey) {
     let mut unique: Vec<&String> = stamped.iter().map(|(_, text)| text).collect();
     unique.sort();
     unique.dedup();
-    assert_eq!(unique.len(), stamped.len(), "a message was stamped twice");
+    assert_eq!(unique.len(), stamped.len(), "a message got two offsets");
     for (number, node) in world.nodes.iter().enumerate() {
         let Some(Member { fence: Some((fence, past)), seen }) = node.members.get(room) else { continue };
         if seen.iter().any(|seen| matches!(seen, Seen::Gap(_))) {
@@ -123,14 +123,14 @@ fn complete(world: &World, owner: usize, room: &RoomKey) {
         let live: Vec<&String> = stamped.iter().filter(|(n, _)| *n > fence.n).map(|(_, text)| text).collect();
         let mut got = world.live(u16::try_from(number).unwrap(), room);
         got.retain(|text| !text.starts_with('v'));
-        assert_eq!(got.iter().collect::<Vec<_>>(), live, "node {number} after its fence {fence:?}");
+        assert_eq!(got.iter().collect::<Vec<_>>(), live, "node {number} after its join at {fence:?}");
         let before: Vec<&String> = stamped.iter().filter(|(n, _)| *n <= fence.n).map(|(_, text)| text).collect();
         let past: Vec<String> = past.iter().map(|payload| String::from_utf8_lossy(payload).into_owned()).collect();
         assert_eq!(past.iter().collect::<Vec<_>>(), before[before.len() - past.len()..], "node {number}'s history");
     }
 }
 
-/// What is volatile comes once or not, and was kept nowhere (`in_order` reads all that was).
+/// Asserts that volatile messages are delivered at most once. `in_order` would fail on a stored one.
 fn once(world: &World, room: &RoomKey) {
     for node in 0..3 {
         if !world.nodes[usize::from(node)].members.contains_key(room) {
@@ -141,11 +141,12 @@ fn once(world: &World, room: &RoomKey) {
         got.sort();
         let all = got.len();
         got.dedup();
-        assert_eq!(got.len(), all, "node {node} got something volatile twice");
+        assert_eq!(got.len(), all, "node {node} received a volatile message twice");
     }
 }
 
-/// The same schedules in every run, so that a red build is a change's fault; `SCHEDULE_SEED=7 SCHEDULES=5000` explores.
+/// Uses a fixed seed, so that a failure is caused by a code change. `SCHEDULE_SEED=7 SCHEDULES=5000` explores other
+/// schedules.
 fn exploration() -> ProptestConfig {
     let number = |name| std::env::var(name).ok().and_then(|value| value.parse().ok());
     let seed = number("SCHEDULE_SEED").unwrap_or(0x57a7);
@@ -162,7 +163,7 @@ proptest! {
     }
 }
 
-/// A schedule that once failed: a full lane right after two mended links.
+/// A full lane directly after two links reconnect must not reorder publishes.
 #[test]
 fn a_full_lane_behind_mended_links_keeps_the_order() {
     use Step::{Cut, Join, Mend, Publish, Refuse, Settle};

@@ -1,4 +1,4 @@
-//! What must hold, one story each.
+//! Scenario tests of the replication protocol, one guarantee each.
 
 use super::*;
 use crate::wire::{
@@ -64,7 +64,7 @@ fn a_late_join_gets_the_past_and_then_exactly_what_follows() {
     }
     world.settle();
     world.join(2, &room, Want::Last(120));
-    // The answer to the interest, the question about history and new messages cross each other.
+    // Interleave the subscription reply, the history request and new messages.
     for n in 200..260 {
         world.publish(1, &room, &n.to_string());
         world.perform(1);
@@ -112,13 +112,13 @@ fn a_publish_that_is_resent_is_stamped_once() {
     world.perform(1);
     world.carry((1, 0));
     world.perform(0);
-    // The owner stamped it; its answer is lost with the link.
+    // The owner accepted the publish, and its reply is lost with the link.
     world.cut(0, 1);
     world.connect(0, 1);
     world.settle();
     assert!(matches!(world.published(1, token), Some(Ok(_))));
     assert_eq!(world.live(0, &room), ["once"]);
-    assert_eq!(world.nodes[0].slots.take_released_for_peers(), 1, "a repeat was counted");
+    assert_eq!(world.nodes[0].slots.take_released_for_peers(), 1, "a duplicate was counted");
 }
 
 #[test]
@@ -148,7 +148,7 @@ fn frames_dropped_for_a_full_lane_are_fetched_again() {
     assert_eq!(world.live(1, &room), texts(0..3));
 }
 
-/// Three nodes with members on all; the owner of the room is `owner`. Every copy is made.
+/// Three nodes, each with a member of a room that `owner` owns. The replica is in sync.
 fn three(owner: u16) -> (World, RoomKey) {
     let (mut world, room) = (World::new(3), room_of(owner, 3));
     for node in 0..3 {
@@ -190,7 +190,7 @@ fn a_slot_that_begins_could_be_taken_over_from_its_first_message_on() {
     world.settle();
     let whole = world.nodes.iter().filter(|node| node.slots.seats(room.slot()).part == Part::Replica { whole: true });
     let pages: u64 = world.nodes.iter().map(|node| node.slots.handover().progress).sum();
-    assert_eq!((whole.count(), pages), (1, 0), "without a page");
+    assert_eq!((whole.count(), pages), (1, 0), "the replica must be in sync without a backfill page");
 }
 
 #[test]
@@ -285,7 +285,7 @@ fn what_both_sides_of_a_cut_stamped_is_in_one_history_after_the_heal() {
     let count = held.len();
     held.sort();
     held.dedup();
-    assert_eq!(held.len(), count, "something twice");
+    assert_eq!(held.len(), count, "the history has a duplicate");
     let acked: Vec<String> = (0..3).flat_map(|node| world.acked(node)).collect();
     assert!(acked.len() > 150, "{}", acked.len());
     let missing: Vec<&String> = acked.iter().filter(|text| !held.contains(text)).collect();
@@ -299,10 +299,10 @@ fn what_the_other_side_never_got_is_news_there_after_the_heal() {
     let (mut world, room) = three(1);
     let token = world.publish(0, &room, "on its way");
     world.perform(0);
-    // It is lost on the wire, and its publisher cannot know that.
+    // The publish is lost in flight, which its origin cannot know.
     world.cut_first_off();
     world.pass(Duration::from_secs(10));
-    assert!(matches!(world.published(0, token), Some(Ok(_))), "the smaller side took it");
+    assert!(matches!(world.published(0, token), Some(Ok(_))), "the minority side must accept the publish");
     world.heal();
     world.check();
     for node in [1, 2] {
@@ -316,7 +316,7 @@ fn what_the_other_side_never_got_is_news_there_after_the_heal() {
 #[test]
 fn what_an_owner_shows_alone_is_news_to_the_others_also_if_its_links_end_later() {
     let (mut world, room) = three(0);
-    // Nothing arrives any more, and the cluster notices it before the links do.
+    // All traffic of node 0 is dropped, and the views change before the links go down.
     world.wires.retain(|(from, to), _| ![from, to].contains(&&0));
     for node in 0..3 {
         world.view_of(node, if node == 0 { &[0] } else { &[1, 2] });
@@ -325,7 +325,7 @@ fn what_an_owner_shows_alone_is_news_to_the_others_also_if_its_links_end_later()
     let token = world.publish(0, &room, "alone");
     world.pass(Duration::from_secs(4));
     let answer = world.published(0, token);
-    assert!(matches!(answer, Some(Ok(_))), "the smaller side took it: {answer:?}");
+    assert!(matches!(answer, Some(Ok(_))), "the minority side must accept the publish: {answer:?}");
     world.cut(0, 1);
     world.cut(0, 2);
     world.pass(Duration::from_secs(8));
@@ -340,12 +340,12 @@ fn what_an_owner_shows_alone_is_news_to_the_others_also_if_its_links_end_later()
 #[test]
 fn an_owner_that_was_followed_does_not_say_that_nothing_is_missing_to_who_was_shown_more() {
     let (mut world, room) = three(0);
-    // Nothing leaves or reaches it any more, and it has not noticed.
+    // All traffic of node 0 is dropped, and it has not noticed.
     world.wires.retain(|(from, to), _| ![from, to].contains(&&0));
     world.pass(Duration::from_millis(1_500));
     world.publish(1, &room, "elsewhere");
     world.settle();
-    let Some(Seen::Live(stamp, _)) = world.nodes[1].members[&room].seen.last().cloned() else { panic!("not shown") };
+    let Some(Seen::Live(stamp, _)) = world.nodes[1].members[&room].seen.last().cloned() else { panic!("not delivered") };
     let asked = world.join(0, &room, Want::Since { after: stamp.n, lineage: Some(stamp.lineage) });
     world.settle();
     let Some(Answer::Joined(Ok(history))) = world.nodes[0].answers.remove(&asked) else { panic!("no answer") };
@@ -362,7 +362,7 @@ fn who_took_over_and_gives_way_brings_what_it_inherited_and_has_not_shown_yet() 
     }
     world.perform(0);
     assert!(matches!(world.published(0, token), Some(Ok(_))));
-    // The replica never hears that it was shown, and takes over with the witness's vote.
+    // The replica never learns that the frame was committed, and takes over with the witness's vote.
     world.cut_first_off();
     let (now, now_ms) = (world.now + Duration::from_millis(200), world.now_ms + 200);
     world.nodes[1].slots.handle_timeout(now, now_ms);
@@ -392,7 +392,7 @@ fn nobody_is_told_of_a_room_that_ends_before_what_a_heal_is_bringing_to_it() {
     (frame.lineage, frame.origin.oseq, frame.payload) = (99, 99, Bytes::from_static(b"brought"));
     let frame = log::brought(&frame, me, 1, false);
     world.nodes[0].slots.handle_remote_publish(me.node, frame, now, now_ms);
-    // Who comes from the other lineage was shown it there, and would be given it again.
+    // A client from the other epoch already received the frame there, and would receive it again.
     let token = world.join(0, &room, Want::Nothing);
     world.perform(0);
     assert!(!world.nodes[0].answers.contains_key(&token));
@@ -472,10 +472,10 @@ fn what_cannot_be_proved_complete_is_not_called_recovered() {
     };
     assert_eq!(ask(stamp.n, Some(stamp.lineage)), (Some(true), texts(1..6)));
     assert_eq!(ask(0, Some(stamp.lineage)), (Some(false), texts(1..6)), "six messages, five retained");
-    assert_eq!(ask(stamp.n, Some(stamp.lineage + 1)), (Some(false), texts(1..6)), "another lineage");
-    assert_eq!(ask(stamp.n, None), (Some(false), texts(1..6)), "an epoch nobody gave out");
-    assert_eq!(ask(stamp.n + 5, Some(stamp.lineage)), (Some(true), vec![]), "whoever saw the last one misses nothing");
-    assert_eq!(ask(999, Some(stamp.lineage)), (Some(false), texts(1..6)), "a position that was not shown here");
+    assert_eq!(ask(stamp.n, Some(stamp.lineage + 1)), (Some(false), texts(1..6)), "another epoch");
+    assert_eq!(ask(stamp.n, None), (Some(false), texts(1..6)), "an epoch that was never issued");
+    assert_eq!(ask(stamp.n + 5, Some(stamp.lineage)), (Some(true), vec![]), "a client at the last offset has missed nothing");
+    assert_eq!(ask(999, Some(stamp.lineage)), (Some(false), texts(1..6)), "a position beyond the commit offset");
 }
 
 #[test]
@@ -503,7 +503,7 @@ fn a_join_while_the_link_is_broken_waits_for_the_owner() {
     let token = world.join(watches, &room, Want::Last(10));
     world.settle();
     let at = usize::from(watches);
-    assert!(!world.nodes[at].answers.contains_key(&token), "answered from a copy that is known to be stale");
+    assert!(!world.nodes[at].answers.contains_key(&token), "replied from a copy that is known to be stale");
     world.connect(0, watches);
     world.pass(Duration::from_millis(500));
     let Some(Answer::Joined(Ok(history))) = world.nodes[at].answers.remove(&token) else { panic!("not joined") };
@@ -513,7 +513,7 @@ fn a_join_while_the_link_is_broken_waits_for_the_owner() {
 #[test]
 fn who_joins_at_an_owner_that_cannot_show_what_it_inherited_hears_so_in_time() {
     let (mut world, room) = three(0);
-    // As after a takeover whose new replica does not answer.
+    // Simulate a takeover whose new replica does not ack.
     let seat = world.nodes[0].slots.terms.get_mut(room.slot()).unwrap();
     seat.lead_mut().unwrap().base = u64::MAX;
     let token = world.join(0, &room, Want::Nothing);
@@ -545,7 +545,7 @@ fn a_frame_that_does_not_follow_the_last_is_not_shown_before_what_is_missing() {
         world.publish(0, &room, &n.to_string());
         world.perform(0);
         if n == 1 {
-            // No link loses a single frame; should it ever happen, it must be seen by `prev`.
+            // A link never drops a single frame, but if it did, `prev` must reveal the gap.
             world.wires.get_mut(&(0, 1)).unwrap().pop_back();
         }
     }
@@ -573,7 +573,7 @@ fn a_frame_that_comes_twice_is_shown_once() {
 #[test]
 fn an_owner_that_cannot_keep_a_message_refuses_it_whoever_publishes() {
     let (mut world, room) = (World::new(2), room_of(0, 2));
-    // The other node's disk has a past to be seen to: its copy is not whole yet.
+    // The replica's disk has old frames to reconcile, so it is not in sync yet.
     world.nodes[1].slots.cx.disk = context::Disk::new(&[(room.slot(), 5)].into());
     world.nodes[1].slots.set_store_queue(1, 2);
     world.join(1, &room, Want::Nothing);
@@ -587,8 +587,8 @@ fn an_owner_that_cannot_keep_a_message_refuses_it_whoever_publishes() {
     world.settle();
     assert_eq!(world.published(0, tokens[0]), Some(Err(Refusal::StorageFull)));
     assert_eq!(world.published(1, tokens[1]), Some(Err(Refusal::StorageFull)));
-    assert!(matches!(world.published(1, passing), Some(Ok(_))), "nothing has to be kept of it");
-    assert_eq!(world.published(1, again), stamp, "it is kept already");
+    assert!(matches!(world.published(1, passing), Some(Ok(_))), "a volatile message needs no storage");
+    assert_eq!(world.published(1, again), stamp, "a duplicate gets its original reply");
     world.nodes[0].slots.set_storage(Ok(()));
     world.publish(1, &room, "after");
     world.settle();
@@ -604,7 +604,7 @@ fn what_was_refused_is_not_stamped_when_it_is_sent_again() {
     world.perform(1);
     world.carry((1, 0));
     world.perform(0);
-    // The refusal is lost with the link; meanwhile there is room again.
+    // The refusal is lost with the link, and meanwhile the store has space again.
     world.cut(0, 1);
     world.nodes[0].slots.set_storage(Ok(()));
     world.connect(0, 1);
@@ -625,7 +625,7 @@ fn rooms_stay_provable_after_a_clean_restart_for_as_long_as_their_history() {
     let resume = world.nodes[0].slots.to_resume();
     let store = std::mem::take(&mut world.nodes[0].store);
     world.nodes[0] = Node { store, ..Node::new(0, Limits::default(), resume) };
-    // Another room of the same slot opens it.
+    // A publish to another room of the same slot opens the slot.
     world.publish(0, &twin(), "elsewhere");
     world.pass(Duration::from_secs(40));
     let since = Want::Since { after: first.n, lineage: Some(first.lineage) };
@@ -659,12 +659,12 @@ fn nothing_overtakes_a_publish_that_found_the_lane_full() {
     world.publish(1, &room, "0");
     world.settle();
     world.nodes[0].refuses = 1;
-    // The first is refused; the second was handed over with it, the third comes when that is known.
+    // The lane drops the first publish. The second is sent in the same turn, and the third after the drop is known.
     let mut tokens = vec![world.publish(1, &room, "1"), world.publish(1, &room, "2")];
     world.settle();
     tokens.push(world.publish(1, &room, "3"));
     world.settle();
-    assert_eq!(world.nodes[0].received_frames, 2, "what follows a refused frame is not even sent");
+    assert_eq!(world.nodes[0].received_frames, 2, "publishes after a dropped frame must wait for the retry");
     world.pass(Duration::from_secs(1));
     assert_eq!(world.live(0, &room), texts(0..4));
     for token in tokens {
@@ -675,7 +675,7 @@ fn nothing_overtakes_a_publish_that_found_the_lane_full() {
 #[test]
 fn a_publish_that_is_held_while_its_owner_gives_way_is_given_up_in_time() {
     let (mut world, room) = three(0);
-    // As while it looks through its disk, or brings what it has to another lineage.
+    // Simulate an owner that is scanning its disk or merging into another epoch.
     let seat = world.nodes[0].slots.terms.get_mut(room.slot()).unwrap();
     seat.lead_mut().unwrap().recalls = true;
     let token = world.publish(0, &room, "x");
@@ -708,7 +708,7 @@ fn whatever_was_sent_before_the_link_broke_gets_its_answer_after_it() {
     world.perform(1);
     while world.carry((1, 0)) {}
     world.perform(0);
-    // All answers are lost.
+    // All replies are lost.
     world.cut(0, 1);
     world.connect(0, 1);
     world.pass(Duration::from_secs(6));
@@ -729,7 +729,7 @@ fn a_publish_that_was_sent_and_never_answered_may_have_had_an_effect() {
     assert_eq!(world.published(1, token), Some(Err(Refusal::Timeout)));
 }
 
-/// The frames a node sends now, to whomever, without those that only say that it lives.
+/// The frames that a node sends now to any peer, without heartbeats.
 fn sends(node: &mut Node) -> Vec<Bytes> {
     let outputs = std::iter::from_fn(|| node.slots.poll_output());
     let frames = outputs.filter_map(|output| if let Output::Send { frame, .. } = output { Some(frame) } else { None });
@@ -781,7 +781,7 @@ fn a_full_lane_is_told_of_in_that_lane_alone_and_concerns_its_slots_alone() {
     assert!(told[1..].iter().all(is_term), "terms may have been lost, too");
     world.nodes[1].slots.handle_frame(NodeId(0), &told[0], now, now_ms).unwrap();
     let asked = sends(&mut world.nodes[1]).len();
-    assert!(asked == owned(Some(2)) && asked < owned(None), "{asked} rooms were asked for again");
+    assert!(asked == owned(Some(2)) && asked < owned(None), "{asked} rooms were resubscribed");
 }
 
 #[test]
@@ -807,7 +807,7 @@ fn a_settled_join_is_given_up_before_whoever_gave_the_order_gives_up() {
     let answers = &world.nodes[1].answers;
     let answer = answers.get(&ordered);
     assert!(matches!(answer, Some(Answer::Joined(Err(Refusal::Overloaded { .. })))), "{answer:?}");
-    assert!(!answers.contains_key(&plain), "a client may wait longer");
+    assert!(!answers.contains_key(&plain), "a client's join has a longer timeout");
 }
 
 #[test]
@@ -822,7 +822,7 @@ fn a_settled_answer_comes_behind_what_had_been_shown_and_a_plain_one_need_not() 
         let far = 3 - replica;
         let token = world.publish(0, &room, "x");
         while world.published(0, token).is_none() {
-            // What is on its way to the third node stays there.
+            // Frames to the third node stay in flight.
             for node in [0, replica] {
                 world.perform(node);
             }
@@ -845,7 +845,7 @@ fn a_question_without_an_answer_does_not_stop_a_stream_that_was_filled_since() {
     world.publish(0, &room, "missed");
     world.settle();
     world.connect(0, follower);
-    // The owner's answer to our interest says that something is missing; the question for it is lost.
+    // The owner's subscription reply reveals a gap, and the request for the missing frames is lost.
     let lost = loop {
         world.perform(0);
         world.carry((0, follower));
@@ -855,7 +855,7 @@ fn a_question_without_an_answer_does_not_stop_a_stream_that_was_filled_since() {
         world.perform(follower);
         world.carry((follower, 0));
     };
-    // A lane was full: all is asked anew, and this time it is answered.
+    // Resubscribe as after a full lane. This time the request gets a reply.
     let (now, now_ms) = (world.now, world.now_ms);
     let Slots { slots, terms, cx, .. } = &mut world.nodes[usize::from(follower)].slots;
     slots.resubscribe(NodeId(0), |slot| slot == room.slot(), terms, now, cx);

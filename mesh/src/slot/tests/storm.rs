@@ -1,14 +1,15 @@
-//! A cluster of real slot machines in a network as it is, under faults as they are, with clients that write down what they
-//! see: the simulator that judges two copies and a witness (`semantics.md` 3).
+//! A deterministic simulator for the replication protocol. It runs the real slot state machines over a simulated
+//! network with injected faults, and checks what simulated clients observe.
 //!
-//! Time is virtual and a run is wholly decided by its plan and its seed: `cargo xtask sim slot --first SEED --seeds 1` plays
-//! it again. `network` and `links` are what is between processes, `node` a process and its driver, `store` its volume,
-//! `detector` what it believes of others, `faults` what strikes, `clients` who publishes and listens, `judge` what must never
-//! be seen, `operations` what an operator does, `runs` the plans.
+//! Time is virtual, and the plan and the seed fully determine a run: `cargo xtask sim slot --first SEED --seeds 1`
+//! replays it. `network` and `links` simulate the network, `node` a process with its driver, `store` its disk, and
+//! `detector` its failure detector. `faults` injects faults, `clients` publishes and subscribes, `operations` acts as
+//! an operator, `Judge` checks the guarantees, and `runs` defines the scenarios.
 //!
-//! Invariants: nothing here asks a clock or a random source of its own, and nothing observable depends on the order of a hash
-//! map; everything that happens goes through `agenda`, in order of time and of being planned; the first broken promise ends
-//! the run.
+//! Invariants:
+//! - No result depends on a real clock, an unseeded random source or the order of a hash map.
+//! - Every event passes through `agenda`, ordered by time and then by scheduling order.
+//! - The first violated guarantee ends the run.
 
 use std::{
     collections::{BTreeMap, BTreeSet, HashMap},
@@ -56,11 +57,11 @@ use trace::Trace;
 /// Virtual milliseconds since the run began.
 type Ms = u64;
 
-/// Steps of the clock.
+/// The resolution of the virtual clock.
 const TICK: Ms = 10;
 const START_MS: u64 = 1_000_000_000;
 
-/// What is planned to happen.
+/// A scheduled event of the simulation.
 #[derive(Debug)]
 enum Event {
     Start(usize),
@@ -90,34 +91,34 @@ enum Event {
     Leave(usize),
 }
 
-/// What a run is made of.
+/// The parameters of a run: cluster size, workload, faults and guarantees.
 #[derive(Clone, Debug)]
 struct Plan {
     nodes: usize,
-    /// Nodes that are there from the start, and at the end.
+    /// The number of nodes that are running at the start, and at the end.
     begins_with: usize,
     ends_with: usize,
     rooms: usize,
     slots: usize,
     publishers: usize,
     members: usize,
-    /// Between two messages of a publisher, on average.
+    /// The mean interval between a publisher's messages.
     every: Ms,
-    /// Between two volatile messages, on average; 0 = there are none.
+    /// The mean interval between volatile messages; 0 for none.
     chatter: Ms,
-    /// The longest that something is on its way.
+    /// The maximum network delay.
     delay: Ms,
-    /// Of 1,000 questions to peers.
+    /// The number of requests to peers that are lost, per 1,000.
     questions_lost: u64,
     faults: &'static [Fault],
-    /// Between two faults, on average.
+    /// The mean interval between faults.
     calm: Ms,
     storm_until: Ms,
     volumes_lost: bool,
     rules: Rules,
 }
 
-/// One run. See the module.
+/// The state of one simulator run: the nodes, the network, the clients and the checker.
 struct Storm {
     plan: Plan,
     rng: SplitMix,
@@ -128,7 +129,7 @@ struct Storm {
     nodes: Vec<Node>,
     network: Network,
     detector: detector::Detector,
-    /// Who asked, in which life, and its own name for the question.
+    /// Requests to peers in flight: the requesting node, its generation and its id for the request.
     questions: BTreeMap<u64, (usize, u64, u64)>,
     rooms: Vec<RoomKey>,
     numbers: HashMap<RoomKey, usize>,
@@ -139,22 +140,22 @@ struct Storm {
     tokens: u64,
     publishing: bool,
     chatter: chatter::Chatter,
-    /// Every slot had all its members once: from here on a frame needs two copies.
+    /// Every slot has had a full replica set, so from now on a committed frame needs two copies.
     full: bool,
     judge: Judge,
     archive: operations::Archive,
     trace: Trace,
     counts: BTreeMap<&'static str, u64>,
-    /// Every term that was led, by slot.
+    /// Every term that had an active owner, by slot, epoch and number.
     terms: BTreeMap<(u16, u64, u32), Term>,
 }
 
-/// Everything is kept for as long as a run takes, so that what is missing was lost.
+/// Limits that retain all history for the whole run, so that a missing message is a lost one.
 fn limits() -> Limits {
     Limits { history_size: 1_000_000, history_ttl: Duration::from_secs(86_400), ..Limits::default() }
 }
 
-/// Rooms by slot, found once.
+/// Rooms that hash to `slot`. The table is computed once.
 fn rooms_of(slot: u16) -> &'static [RoomKey] {
     static ROOMS: OnceLock<Vec<Vec<RoomKey>>> = OnceLock::new();
     let all = ROOMS.get_or_init(|| {
@@ -168,7 +169,7 @@ fn rooms_of(slot: u16) -> &'static [RoomKey] {
     &all[usize::from(slot)]
 }
 
-/// What is sent, in a few characters.
+/// A short description of a lane message for the trace.
 fn describe(bytes: &Bytes) -> String {
     let id = |id: &TermId| format!("{} of {:x}", id.number, id.lineage);
     if Notice::is(bytes) {
@@ -182,7 +183,7 @@ fn describe(bytes: &Bytes) -> String {
         }
         Ok(LaneMessage::Keep(term, frame)) => {
             format!(
-                "keep [{}] {:?} n {} prev {} in {}",
+                "replicate [{}] {:?} n {} prev {} in {}",
                 frame.slot,
                 Key::decode(&frame.payload),
                 frame.n,
@@ -192,7 +193,7 @@ fn describe(bytes: &Bytes) -> String {
         }
         Ok(LaneMessage::Control(Control::Slot { slot, say })) => {
             let words = match say {
-                Say::Ask { term, next } => format!("ask {} for {}", probe::in_short(&term), probe::in_short(&next)),
+                Say::Ask { term, next } => format!("vote request in {} for {}", probe::in_short(&term), probe::in_short(&next)),
                 Say::Exists(term) => format!("exists {}", probe::in_short(&term)),
                 Say::Began { term, from, stamped, base } => {
                     format!("began {} from {from} in {} base {base}", probe::in_short(&term), id(&stamped))
@@ -200,7 +201,7 @@ fn describe(bytes: &Bytes) -> String {
                 Say::Ack { term, n, whole } => {
                     format!("ack {n:?} in {}{}", id(&term), if whole { " whole" } else { "" })
                 }
-                Say::Shown { term, n } => format!("shown {n} in {}", id(&term)),
+                Say::Shown { term, n } => format!("commit {n} in {}", id(&term)),
                 Say::Yield { term } => format!("yield {}", probe::in_short(&term)),
                 Say::Welcome { term, known: _ } => format!("welcome {}", probe::in_short(&term)),
             };
@@ -214,7 +215,7 @@ fn describe(bytes: &Bytes) -> String {
 impl Storm {
     #[expect(
         clippy::disallowed_methods,
-        reason = "an Instant can only come from the clock; it moves by hand from here"
+        reason = "an Instant can only come from the clock; the test advances it manually from here"
     )]
     fn new(seed: u64, plan: Plan, written: bool) -> Storm {
         let mut rng = SplitMix::new(seed);
@@ -262,7 +263,7 @@ impl Storm {
         storm
     }
 
-    /// Nodes start, clients come.
+    /// Schedules the start of the nodes and the clients.
     fn populate(&mut self) {
         for at in 0..self.plan.begins_with {
             let wait = self.rng.below(500);
@@ -307,7 +308,7 @@ impl Storm {
         self.base + Duration::from_millis(self.now)
     }
 
-    /// What the node's clock says.
+    /// The node's wall clock, including its skew.
     fn wall(&self, at: usize) -> u64 {
         (START_MS + self.now).saturating_add_signed(self.nodes[at].clock)
     }
@@ -320,7 +321,7 @@ impl Storm {
         self.numbers.get(key).copied()
     }
 
-    /// Lets time pass; false if something went wrong.
+    /// Runs the simulation for `time`. Returns `false` if a guarantee was violated.
     fn pass(&mut self, time: Ms) -> bool {
         let end = self.now + time;
         while self.judge.broken.is_empty() {
@@ -370,7 +371,8 @@ impl Storm {
         }
     }
 
-    /// A frame was shown to a client, or its place was told to one.
+    /// Records that a client received a frame or its position, and checks that two nodes hold the frame where that is
+    /// required.
     fn shown(&mut self, at: Option<usize>, room: usize, place: Place, key: Key) {
         let slot = self.rooms[room].slot();
         let leader = at.and_then(|at| self.nodes[at].slots.as_ref());
@@ -384,12 +386,12 @@ impl Storm {
                 }
             }
             if lives.len() < 2 {
-                self.judge.blame(format!("{key:?} at {place:x?} of room {room} is shown while only {lives:?} hold it"));
+                self.judge.blame(format!("{key:?} at {place:x?} of room {room} was delivered while only {lives:?} hold it"));
             }
         }
     }
 
-    /// What a process holds when it dies counts as held.
+    /// Records a stopping process as a holder of the uncommitted frames in its memory.
     fn note_tails(&mut self, at: usize, slots: &Slots) {
         let life = (at, self.nodes[at].generation);
         for key in probe::tailed(slots).iter().filter_map(|payload| Key::decode(payload)) {
@@ -399,7 +401,7 @@ impl Storm {
         }
     }
 
-    /// Counts what became of terms since the last look.
+    /// Classifies and counts the terms that started since the last call.
     fn look_at_terms(&mut self) {
         let mut news = Vec::new();
         for (slot, term) in self.nodes.iter().filter_map(|node| node.slots.as_ref()).flat_map(probe::led) {
@@ -414,7 +416,7 @@ impl Storm {
             news.push(match parent.map(|parent| parent.triple.owner.node) {
                 None if term.parent == term.id => "lineages",
                 None => "terms whose parent was not seen",
-                Some(old) if old == owner => "other seats",
+                Some(old) if old == owner => "replica set changes",
                 Some(old) if there(usize::from(old.0)) => "handovers",
                 Some(_) => "takeovers",
             });
@@ -423,7 +425,7 @@ impl Storm {
         news.into_iter().for_each(|what| self.count(what));
     }
 
-    /// This life forgets a slot: it must not be the last that holds what somebody was told is kept.
+    /// Records that a node deletes a slot, and checks that it does not delete the last copy of an acked message.
     fn forget_holder(&mut self, at: usize, slot: u16) {
         let (life, alive) = ((at, self.nodes[at].generation), self.alive());
         let mut last = Vec::new();
@@ -433,18 +435,18 @@ impl Storm {
                 last.push(*key);
             }
         }
-        // What came through a crash on somebody's disk is still history there, and what is in a tail will be.
+        // A frame also survives if it is on another node's disk from before a crash, or in another node's tail.
         let others = || self.nodes.iter().enumerate().filter(|(other, node)| *other != at && node.is_up());
         let stored = others().flat_map(|(_, node)| node.store.of(slot)).map(|frame| frame.payload.clone());
         let tailed = others().filter_map(|(_, node)| node.slots.as_ref()).flat_map(probe::tailed);
         let stored: BTreeSet<Key> = stored.chain(tailed).filter_map(|payload| Key::decode(&payload)).collect();
         last.retain(|key| !stored.contains(key));
         if !last.is_empty() {
-            self.judge.blame(format!("node {at} forgets slot {slot}, and with it the last copy of {last:?}"));
+            self.judge.blame(format!("node {at} deletes slot {slot}, and with it the last copy of {last:?}"));
         }
     }
 
-    /// The lives that are there now.
+    /// The running incarnations, as (node, generation).
     fn alive(&self) -> BTreeSet<(usize, u64)> {
         let up = self.nodes.iter().enumerate().filter(|(_, node)| node.is_up());
         up.map(|(at, node)| (at, node.generation)).collect()

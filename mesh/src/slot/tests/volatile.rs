@@ -1,19 +1,19 @@
-//! Volatile messages: by the owner at first, straight afterwards, and what must never come of them.
+//! Tests of volatile messages: routing through the owner, direct routing with a lease, and at-most-once delivery.
 
 use super::*;
 
 fn volatile(world: &mut World, node: u16, room: &RoomKey, text: &str) {
     let token = world.publish_with(node, room, text, FLAG_VOLATILE, "");
     world.settle();
-    assert!(matches!(world.published(node, token), Some(Ok(Stamp { n: 0, .. }))), "{text} was not answered at once");
+    assert!(matches!(world.published(node, token), Some(Ok(Stamp { n: 0, .. }))), "{text} got no immediate reply");
 }
 
-/// Frames of rooms that a node got since `before`.
+/// The number of room frames that a node has received.
 fn frames(world: &World, node: u16) -> usize {
     world.nodes[usize::from(node)].received_frames
 }
 
-/// Nodes with members everywhere; the slot is led by node 1, and node 0 publishes.
+/// A cluster with a member on every node. Node 1 owns the room's slot.
 fn populated(nodes: u16) -> (World, RoomKey) {
     let (mut world, room) = (World::new(nodes), room_of(1, nodes));
     for node in 0..nodes {
@@ -34,7 +34,7 @@ fn the_first_goes_by_the_owner_and_what_follows_goes_straight() {
         volatile(&mut world, 0, &room, text);
     }
     assert_eq!(world.live(2, &room), ["a", "b", "c"]);
-    assert_eq!(frames(&world, 1) - before, 1, "an owner without members carries the first one only");
+    assert_eq!(frames(&world, 1) - before, 1, "an owner without members forwards only the first message");
 }
 
 #[test]
@@ -51,14 +51,14 @@ fn members_beside_the_publisher_have_it_before_anything_is_sent() {
     for node in 0..3 {
         assert_eq!(world.live(node, &room), ["by the owner", "straight"], "node {node}");
     }
-    assert_eq!(frames(&world, 0), before, "the owner sends it back");
+    assert_eq!(frames(&world, 0), before, "the owner sent a message back to its origin");
 }
 
 #[test]
 fn with_a_lease_the_owner_is_not_needed_and_without_one_it_is() {
     let (mut world, room) = populated(4);
     volatile(&mut world, 0, &room, "a");
-    // The owner is alone, and nobody has noticed yet.
+    // The owner is isolated, and no failover has happened yet.
     for node in [0, 2, 3] {
         world.cut(node, 1);
     }
@@ -70,7 +70,7 @@ fn with_a_lease_the_owner_is_not_needed_and_without_one_it_is() {
     world.pass(Duration::from_secs(5));
     volatile(&mut world, 0, &room, "c");
     for node in [2, 3] {
-        assert_eq!(world.live(node, &room), ["a", "b", "c"], "node {node}: somebody else leads by now");
+        assert_eq!(world.live(node, &room), ["a", "b", "c"], "node {node}: the slot has a new owner by now");
     }
 }
 
@@ -83,14 +83,14 @@ fn what_has_no_link_to_go_by_is_counted_and_never_comes() {
     volatile(&mut world, 0, &room, "a");
     world.cut(0, 1);
     volatile(&mut world, 0, &room, "nobody is there");
-    assert!(world.nodes[0].slots.take_unreached() > 0, "what is lost is counted");
+    assert!(world.nodes[0].slots.take_unreached() > 0, "dropped messages are counted");
     world.connect(0, 1);
     world.settle();
     volatile(&mut world, 0, &room, "b");
     assert_eq!(
         world.live(1, &room),
         ["a", "b"],
-        "what was lost comes no more, and a new link needs no old lease to end"
+        "a dropped message is not resent, and a new link works before the old lease expires"
     );
 }
 
@@ -116,7 +116,7 @@ fn lessees_hear_who_comes_and_who_goes() {
     let before: Vec<usize> = (1..4).map(|node| frames(&world, node)).collect();
     volatile(&mut world, 0, &room, "nobody");
     let after: Vec<usize> = (1..4).map(|node| frames(&world, node)).collect();
-    assert_eq!(after, [before[0] + 1, before[1], before[2]], "where nobody wants a room only its owner is asked");
+    assert_eq!(after, [before[0] + 1, before[1], before[2]], "without subscribers, only the owner receives the message");
 }
 
 #[test]
@@ -134,7 +134,7 @@ fn a_lease_that_is_used_is_renewed_without_the_owner_carrying_anything() {
     assert_eq!(world.live(2, &room).len(), 60);
     world.pass(Duration::from_secs(11));
     volatile(&mut world, 0, &room, "60");
-    assert_eq!(frames(&world, 1), before + 1, "one that nobody used has ended");
+    assert_eq!(frames(&world, 1), before + 1, "an unused lease expires");
 }
 
 #[test]
@@ -142,13 +142,13 @@ fn nothing_volatile_waits_for_a_copy_or_moves_an_offset() {
     let (mut world, room) = populated(3);
     let first = world.publish(0, &room, "1");
     world.settle();
-    // The replica does not hear of the next one.
+    // The next message is not replicated yet when the volatile one is published.
     let silent = (0..3).find(|node| *node != 1 && !matches!(world.live(*node, &room).len(), 0)).unwrap();
     let second = world.publish(1, &room, "2");
     world.perform(1);
     let token = world.publish_with(1, &room, "now", FLAG_VOLATILE, "");
     world.perform(1);
-    assert_eq!(world.live(1, &room), ["1", "now"], "it waits behind what {silent} has to keep");
+    assert_eq!(world.live(1, &room), ["1", "now"], "the volatile message waited for replication to node {silent}");
     assert!(world.published(1, token).is_some());
     world.settle();
     let (first, second) = (world.published(0, first).unwrap().unwrap(), world.published(1, second).unwrap().unwrap());
@@ -182,12 +182,13 @@ fn a_lease_does_not_begin_while_something_is_on_its_way_to_the_owner() {
     };
     publish(&mut world, "a");
     publish(&mut world, "b");
-    // The owner has the first one, and its lease comes back before the second one is there.
+    // The owner receives the first message, and its lease reaches the origin before the second message reaches the
+    // owner.
     world.carry((0, 1));
     world.perform(1);
     while world.carry((1, 0)) {}
     publish(&mut world, "c");
-    assert!(world.wires[&(0, 2)].is_empty(), "the third one overtakes the second");
+    assert!(world.wires[&(0, 2)].is_empty(), "the third message overtakes the second");
     world.settle();
     assert_eq!(world.live(2, &room), ["a", "b", "c"]);
 }
@@ -205,13 +206,13 @@ fn leases_are_bounded_and_rooms_without_one_go_by_the_owner() {
         rooms.iter().for_each(|room| volatile(&mut world, 0, room, "x"));
     }
     assert!(rooms.iter().all(|room| world.live(2, room) == ["x", "x"]));
-    let Some(Slot::Follower(follower)) = world.nodes[0].slots.slots.get(room.slot()) else { panic!("not a follower") };
+    let Some(Slot::Follower(follower)) = world.nodes[0].slots.slots.get(room.slot()) else { panic!("not a subscriber") };
     assert_eq!(follower.leases().len(), 256);
     world.pass(Duration::from_secs(40));
-    let Some(Slot::Follower(follower)) = world.nodes[0].slots.slots.get(room.slot()) else { panic!("not a follower") };
-    assert_eq!(follower.leases().len(), 0, "leases that ended are kept");
+    let Some(Slot::Follower(follower)) = world.nodes[0].slots.slots.get(room.slot()) else { panic!("not a subscriber") };
+    assert_eq!(follower.leases().len(), 0, "expired leases were not removed");
     let Some(Slot::Owner(book)) = world.nodes[1].slots.slots.get(room.slot()) else { panic!("not the owner") };
-    assert!(book.leases.is_empty(), "an owner remembers lessees for ever");
+    assert!(book.leases.is_empty(), "the owner did not remove expired lease holders");
 }
 
 #[test]

@@ -1,9 +1,10 @@
-//! Who has a vote.
+//! Tests of which incarnations may vote.
 
 use super::*;
 use crate::wire::triple::{Life, Say, Term, TermId, Triple};
 
-/// A thread that is behind gives what it says to the link there is by now: the next life of whom it means may hear it.
+/// A lagging thread may send a vote request over a newer link, so the request can reach the next incarnation of its
+/// addressee.
 #[test]
 fn a_restarted_member_has_no_vote() {
     for (seated, votes) in [(1, true), (0, false)] {
@@ -17,6 +18,6 @@ fn a_restarted_member_has_no_vote() {
         let ask = Control::Slot { slot: number, say: Say::Ask { term, next } }.encode();
         world.nodes[2].slots.handle_frame(replica.node, &ask, world.now, world.now_ms).unwrap();
         let entered = world.nodes[2].slots.seats(number).term;
-        assert_eq!(entered, Some(if votes { next } else { term }), "life {seated} of the node had the seat");
+        assert_eq!(entered, Some(if votes { next } else { term }), "the witness was incarnation {seated} of the node");
     }
 }

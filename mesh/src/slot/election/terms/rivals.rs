@@ -19,7 +19,8 @@ impl Terms {
         self.foreign.get(&number).copied()
     }
 
-    /// Another lineage of a slot that this node leads is known: the one that does not stay asks to come over.
+    /// On an owner that knows of a competing epoch: offers to yield if that epoch wins, and otherwise sends this term
+    /// to its owner.
     pub(crate) fn heal(&mut self, number: u16, cx: &mut Context) {
         let (Some(seat), Some(foreign)) = (self.get(number), self.foreign.get(&number).copied()) else { return };
         let term = seat.term;
@@ -32,7 +33,7 @@ impl Terms {
         }
     }
 
-    /// Another owner wants to give way to us.
+    /// Handles another owner's offer to merge its epoch into this one.
     pub(crate) fn handle_yield(
         &mut self,
         number: u16,
@@ -50,12 +51,12 @@ impl Terms {
         }
         self.foreign.insert(number, *theirs);
         if !term.outranks(theirs) || seat.lead().is_some_and(|lead| lead.recalls) {
-            // It asks again.
+            // The other owner repeats its offer.
             return Transition::Stay;
         }
         if term.id.number > theirs.id.number {
             if let Some(lead) = self.lead_mut(number) {
-                // Nobody else writes from here on.
+                // The other epoch accepts no more writes, so this one no longer needs a quorum.
                 lead.unasked = None;
             }
             let Some(book) = slots.book(number) else { return Transition::Stay };
@@ -85,7 +86,7 @@ impl Terms {
         if !other || into.id.number <= term.id.number || !into.outranks(&term) {
             return false;
         }
-        // Whoever it is brought to, a frame has one name.
+        // A frame keeps its `oseq` if the merge restarts with another target.
         let (named, fresh) = (lead.merge_base, cx.scans.merge_base(number));
         if let Some(lead) = self.lead_mut(number) {
             lead.merge_base = if named == 0 { fresh } else { named };

@@ -14,7 +14,7 @@ use crate::{
     wire::triple::{Life, Say, Term, TermId, Triple},
 };
 
-/// Lineages that are remembered after this node left them, per slot: each one needs a failure of two nodes.
+/// The number of left epochs remembered per slot. Each new epoch takes a failure of two nodes.
 const LEFT_MAX: usize = 8;
 
 /// What remains of the term that this node has left for the next one.
@@ -30,12 +30,12 @@ pub(crate) struct Previous {
 }
 
 impl Terms {
-    /// Asks for the next term with these seats. Who may: see `wanted`.
+    /// Proposes the next term with this replica set. The proposal counts as this node's vote.
     pub(crate) fn ask(&mut self, number: u16, triple: Triple, now: Instant, cx: &mut Context) -> Transition {
         self.ask_above(number, triple, 0, now, cx)
     }
 
-    /// The same, for a term above that number.
+    /// Proposes the next term with this replica set and a number greater than `above`.
     pub(super) fn ask_above(
         &mut self,
         number: u16,
@@ -73,20 +73,21 @@ impl Terms {
             lead.deserted |= term.triple.replica == Some(from) && next.triple.owner != from;
         }
         if next.parent != term.id {
-            // It asks in a term that is past, or for the one we are in.
+            // The proposal is based on an earlier term, or is for the term that this node is already in.
             cx.say(number, from, Say::Exists(term));
             return false;
         }
         let kept = seat.kept().is_some();
         let owner = next.triple.owner;
-        // The owner may ask for anything, others to lead themselves, and a replica that who can do it does.
+        // The owner may propose any replica set, and other members only themselves as owner. A replica may also propose
+        // this node if it holds a copy.
         let proper = term.triple.owner == from || owner == from || (owner == me && kept);
         let may = term.triple.has(me) && term.triple.has(from) && from != me && !self.has_left(number, next.id);
         may && proper && voted.is_none_or(|(voted, _)| voted == *next)
     }
 
-    /// A term exists. A newer one of our lineage is entered; of another lineage by who has nothing to lose, or whose owner
-    /// went there.
+    /// Handles a term that a peer reported. A newer term of the same epoch is entered. A term of another epoch is
+    /// entered only if this node has no frames to lose, or its owner has already moved there.
     pub(crate) fn hear(
         &mut self,
         number: u16,
@@ -99,7 +100,7 @@ impl Terms {
         self.note_apart(number, from, &term, now);
         let known = self.seats.get(&number).is_some_and(|seat| seat.term == term);
         if known && term.triple.owner == from && !term.triple.has(cx.me()) {
-            // It says so again: it may not know yet that this node came over.
+            // The owner repeats its term, so it may not know yet that this node has joined its epoch.
             cx.say(number, from, Say::Exists(term));
             return Transition::Stay;
         }
@@ -107,7 +108,7 @@ impl Terms {
             None => true,
             Some(seat) if seat.term.id.lineage == term.id.lineage => {
                 if self.foreign.get(&number).is_some_and(|foreign| foreign.triple.owner == from) {
-                    // It came over.
+                    // The competing owner has joined this epoch.
                     self.foreign.remove(&number);
                 }
                 term.id.number > seat.term.id.number
@@ -115,7 +116,7 @@ impl Terms {
             Some(seat) => {
                 let mine = seat.term;
                 let gone = cx.liveness.is_gone(mine.triple.owner);
-                // What it says it is in now has all that it had.
+                // If the owner itself reports another epoch, it has merged all its frames into that epoch.
                 let gave_way = mine.triple.owner == from;
                 let orphaned = gone && mine.triple.replica == Some(from);
                 match seat.role {
@@ -128,7 +129,8 @@ impl Terms {
                         if let Some(book) = slots.book_mut(number)
                             && book.is_followed_by(|node| node == from.node)
                         {
-                            // Its members go on elsewhere with what they were shown here.
+                            // That subscriber's members continue in another epoch with the frames that they received
+                            // here.
                             book.part();
                         }
                         if term.triple.owner == from {
@@ -136,19 +138,21 @@ impl Terms {
                             return Transition::Stay;
                         }
                         if self.foreign.get(&number).is_some_and(|foreign| foreign.triple.owner == from) {
-                            // It leads no more: it went over to what it says now.
+                            // The competing owner has stepped down and joined the epoch that it now reports.
                             self.foreign.remove(&number);
                         }
-                        // Or it seeks who leads the slot, since its own owner is gone.
+                        // The sender may be looking for the slot's owner because its own is gone.
                         cx.say(number, from, Say::Exists(mine));
                         return Transition::Stay;
                     }
-                    // Its frames must not be lost: if nobody leads them any more, it does, and brings them over.
+                    // A replica's frames must not be lost. If their owner is gone, the replica takes over and merges
+                    // them itself.
                     Role::Copies(ref copy) => gave_way || (gone && copy.met && copy.book.is_none()),
                     Role::Watches(Some(_)) if orphaned => return Transition::NewLineage,
                     Role::Watches(Some(_)) => gave_way,
                     Role::Watches(None) if gave_way || gone => true,
-                    // Members here may have been shown what the other lineage lacks: they go over when it has that.
+                    // Local members may have received frames that the other epoch lacks. They switch only after the
+                    // merge.
                     Role::Watches(None)
                         if slots.follower(number).is_some_and(|slot| slot.follows(mine.triple.owner)) =>
                     {
@@ -164,7 +168,8 @@ impl Terms {
         if enters && !self.has_left(number, term.id) { Transition::Enter(term) } else { Transition::Stay }
     }
 
-    /// Who keeps what another owner stamps would keep nothing for this one; that owner may not have been reached yet.
+    /// Records whether the sender is a replica or witness in another epoch. Such a node would not replicate for this
+    /// owner, and its own owner may not have been reached yet.
     fn note_apart(&mut self, number: u16, from: Life, theirs: &Term, now: Instant) {
         let Some(seat) = self.get_mut(number) else { return };
         let is_ours = seat.term.id.lineage == theirs.id.lineage;
@@ -210,7 +215,7 @@ impl Terms {
 
         let above = before.as_ref().map(|seat| seat.term.id.number).max(foreign).max(saved).unwrap_or(0);
         let id = TermId { number: above + 1, lineage: self.mint_lineage() };
-        // Where others are in another lineage, this one has to give way or be joined, and asks nobody for copies meanwhile.
+        // If a competing epoch exists, one of the two must merge into the other. Recruit no replica until then.
         let alone = Triple { owner: cx.me(), replica: None, witness: None };
         let apart = before.as_ref().and_then(|seat| seat.lead()?.apart);
         let is_one_of_two = foreign.is_some() || apart.is_some();
@@ -228,8 +233,8 @@ impl Terms {
         }
     }
 
-    /// This node was in that term, or in a later one of the same lineage, and went over to another: it never goes back, or
-    /// it would vote twice.
+    /// Whether this node left the epoch of `id` in that term or a later one. It never returns, because it could then
+    /// vote twice in a term.
     fn has_left(&self, number: u16, id: TermId) -> bool {
         let left = self.left.get(&number).into_iter().flatten();
         left.into_iter().any(|left| left.lineage == id.lineage && id.number <= left.number)

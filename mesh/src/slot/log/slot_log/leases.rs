@@ -9,19 +9,19 @@ use crate::{NodeId, room::RoomKey};
 
 pub(crate) type Nodes = SmallVec<[NodeId; 4]>;
 
-/// Who is told of changes, and until when.
+/// The holders of a room's lease, each with its expiry time.
 type Lessees = SmallVec<[(NodeId, Instant); 2]>;
 
-/// Whom an owner told of a room.
+/// On the owner: the lease granted for one room.
 #[derive(Debug)]
 pub(crate) struct Granted {
-    /// Who wants the room, as all lessees were told.
+    /// The subscriber list that was last sent to the lease holders.
     told: Nodes,
     lessees: Lessees,
 }
 
 impl Book {
-    /// The nodes that want a room, rising; this one, `me`, too.
+    /// The sorted nodes with members in a room, including this node (`me`) if it has any.
     fn wanted_by(&self, room: &RoomKey, me: NodeId) -> Nodes {
         let Some(room) = self.rooms.get(room) else { return Nodes::new() };
         let here = (!room.shards.is_empty()).then_some(me);
@@ -30,7 +30,7 @@ impl Book {
         wanted
     }
 
-    /// The leased rooms whose lessees believe something else, with what is true now, and who they are.
+    /// The leased rooms whose subscribers have changed, each with the new list and its lease holders.
     pub(crate) fn changed_leases(&mut self, me: NodeId) -> Vec<(RoomKey, Nodes, Lessees)> {
         let mut leases = std::mem::take(&mut self.leases);
         let mut changed = Vec::new();
@@ -46,7 +46,7 @@ impl Book {
         changed
     }
 
-    /// `node` is told of no change any more.
+    /// Removes `node` from all leases.
     pub(super) fn end_leases_of(&mut self, node: NodeId) {
         self.leases.retain(|_, granted| {
             granted.lessees.retain(|(lessee, _)| *lessee != node);
@@ -54,7 +54,7 @@ impl Book {
         });
     }
 
-    /// Forgets lessees who do not believe in their leases any more.
+    /// Removes the lease holders whose lease has expired.
     pub(super) fn expire_leases(&mut self, now: Instant) {
         self.leases.retain(|_, granted| {
             granted.lessees.retain(|(_, until)| now < *until);
@@ -66,7 +66,7 @@ impl Book {
     pub(crate) fn grant_lease(&mut self, room: &RoomKey, to: NodeId, until: Instant, me: NodeId) -> Option<Nodes> {
         let wanted = Some(self.wanted_by(room, me)).filter(|wanted| !wanted.is_empty())?;
         let granted = self.leases.entry(room.clone());
-        // Where others were told something else, they hear of it at the end of the turn.
+        // Existing holders with an outdated list are updated at the end of the turn.
         let granted = granted.or_insert_with(|| Granted { told: wanted.clone(), lessees: SmallVec::new() });
         granted.lessees.retain(|(node, _)| *node != to);
         granted.lessees.push((to, until));

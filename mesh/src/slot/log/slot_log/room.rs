@@ -1,6 +1,6 @@
-//! One room in a slot's book.
+//! The state of one room in a slot's log.
 //!
-//! Invariant: `last` and the log show nothing that is still in the tail; `stamped` does.
+//! Invariant: `last` and `log` cover only committed frames. `stamped` also covers the tail.
 
 use std::sync::Arc;
 
@@ -15,35 +15,35 @@ use crate::{
 /// One room of a slot.
 #[derive(Debug, Default)]
 pub(crate) struct BookRoom {
-    /// The last frame that was shown.
+    /// The offset of the room's last committed frame.
     pub(crate) last: u64,
-    /// The last one that was stamped.
+    /// The offset of the room's last frame, committed or not.
     pub(super) stamped: u64,
     pub(crate) log: RoomLog,
     /// Other nodes with members.
     pub(crate) nodes: SmallVec<[NodeId; 4]>,
     /// Shards of this node with members.
     pub(crate) shards: Shards,
-    /// What members of this node had from the owner before: it is not handed to them again.
+    /// Local members received the frames up to this offset from the previous owner, so those are not delivered again.
     pub(crate) delivered: u64,
-    /// When the newest frame was shown here, Unix milliseconds.
+    /// When the room's newest frame was committed here, in Unix milliseconds.
     pub(crate) newest_ms: u64,
 }
 
 impl BookRoom {
-    /// Whether it has members on any node.
+    /// Whether the room has members on any node.
     pub(crate) fn is_occupied(&self) -> bool {
         !self.nodes.is_empty() || !self.shards.is_empty()
     }
 
-    /// Takes what the owner's memory has of the room; frames that came here since stay behind it.
+    /// Fills the room from a backfill page. Newer frames that were replicated meanwhile stay after those of the page.
     pub(crate) fn refill(&mut self, last: u64, newest_ms: u64, frames: Vec<Arc<Frame>>, limits: &Limits) {
         let newer: Vec<Arc<Frame>> = self.log.range(last, u64::MAX).cloned().collect();
         self.log.clear();
         for frame in frames.into_iter().chain(newer) {
             self.log.push(frame, limits);
         }
-        // Before the page came nothing was known of the room but a bound.
+        // Before the page arrived, `last` may have been only an upper bound.
         self.last = self.log.last().map_or(last, |newest| newest.max(last));
         self.stamped = self.last;
         self.newest_ms = self.newest_ms.max(newest_ms);

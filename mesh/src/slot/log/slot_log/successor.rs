@@ -1,6 +1,7 @@
-//! A book in other hands: what the next owner of the slot, or the owner of its next lineage, has to know of what is in it.
+//! Prepares a slot's log for a successor: the next owner, or the owner of a new epoch.
 //!
-//! Invariant: whatever may have been shown by somebody else counts as shown to people who may be in another lineage by now.
+//! Invariant: a frame that another owner may have committed counts as delivered to clients that may now be in another
+//! epoch.
 
 use std::{
     collections::HashSet,
@@ -22,16 +23,16 @@ use crate::{
     },
 };
 
-/// Doubts that are remembered, the newest; what is not stays doubtful.
+/// The most frames for which the epoch that first received them is remembered. Older ones count as possibly delivered.
 const DOUBTS_MAX: usize = 4_096;
 
 impl Book {
-    /// Whether this publish went to an owner of another lineage before, and nobody here knows what became of it.
+    /// Whether this publish was first sent to the owner of another epoch, with an unknown result.
     pub(super) fn was_sent_elsewhere(&self, frame: &Frame) -> bool {
         frame.is_again() && ![0, self.term.lineage].contains(&frame.lineage)
     }
 
-    /// Remembers which lineage a frame was sent to first that has just been stamped here.
+    /// Records the other epoch to which a newly appended frame was sent first.
     pub(super) fn doubt(&mut self, elsewhere: Option<u64>, verdict: &Verdict) {
         if let (Some(lineage), Verdict::Release(_, stamp) | Verdict::Kept(stamp)) = (elsewhere, verdict) {
             self.doubts.insert(stamp.n, lineage);
@@ -41,13 +42,14 @@ impl Book {
         }
     }
 
-    /// Frames that nobody saw in `lineage` unless its owner has them, though they were sent there first: it takes them as new.
+    /// The offsets of frames that were first sent to epoch `lineage` and were delivered there only if its owner has
+    /// them. A merge may send them to that owner as new messages.
     pub(crate) fn settled_by(&self, lineage: u64) -> HashSet<u64> {
         let doubts = self.doubts.iter().filter(|(n, sent_to)| **n > self.parted && **sent_to == lineage);
         doubts.map(|(n, _)| *n).collect()
     }
 
-    /// As replica: remembers who published what is shown or inherited.
+    /// Adds a replicated or inherited frame to the deduplication state.
     pub(crate) fn remember(&mut self, frame: &Frame, now: Instant) {
         let stamp = Stamp { lineage: frame.lineage, n: frame.n };
         self.origins.record(frame.origin, Ok(stamp), now);
@@ -59,12 +61,12 @@ impl Book {
         }
     }
 
-    /// As `remember`, for a frame found on disk, of which more may be known.
+    /// Adds a frame from the disk scan to the deduplication state, without replacing existing entries.
     pub(crate) fn recall(&mut self, frame: &Frame, now: Instant, now_ms: u64) {
         let stamp = Stamp { lineage: frame.lineage, n: frame.n };
         let age = Duration::from_millis(now_ms.saturating_sub(frame.time_ms));
-        // Remembering every frame would take memory in proportion to the store. Other nodes do not send an old frame again if the
-        // book lists its lineage.
+        // Remembering every frame would take memory in proportion to the store. Other nodes do not resend an old frame
+        // if the log lists its epoch.
         let is_listed = self.starts.of(frame.n).is_some_and(|term| term.lineage == frame.lineage);
         if (frame.is_again() || age < AGAIN_WINDOW || !is_listed) && self.origins.stamped(frame.origin).is_none() {
             self.origins.record_again(frame.origin, stamp, now);
@@ -74,9 +76,9 @@ impl Book {
         }
     }
 
-    /// The replica becomes the owner: what is in its tail was published.
+    /// Prepares a replica's log for a takeover: the frames in its tail count as published.
     pub(crate) fn inherit(&mut self, now: Instant) {
-        // Whom the owner before showed them, nobody knows here.
+        // This node does not know which clients received these frames from the previous owner.
         self.parted = self.n;
         let frames: Vec<Arc<Frame>> = self.tail.iter().map(|tailed| tailed.frame.clone()).collect();
         for frame in frames {
@@ -86,21 +88,22 @@ impl Book {
         }
     }
 
-    /// What the owner before may have shown and this one has not: it is on no disk here, and perhaps nobody else has it any more.
+    /// The frames that the previous owner may have committed and this one has not. They are not on this disk, and may
+    /// be the last copies.
     pub(crate) fn inherited(&self) -> Vec<Arc<Frame>> {
         let tail = self.tail.iter().map(|tailed| tailed.frame.clone());
         tail.take_while(|frame| frame.n <= self.parted).collect()
     }
 
-    /// All frames that memory has.
+    /// All frames in memory, committed or not.
     pub(crate) fn into_frames(self) -> Vec<Arc<Frame>> {
         let shown = self.rooms.values().flat_map(|room| room.log.range(0, u64::MAX).cloned());
         shown.chain(self.tail.iter().map(|tailed| tailed.frame.clone())).collect()
     }
 
-    /// What nobody was shown becomes part of another lineage.
+    /// Moves the uncommitted frames into the new epoch of `term`.
     pub(crate) fn restamp(&mut self, term: TermId, now: Instant) {
-        // Whoever stamped these may have shown them, or will when it wakes.
+        // The previous owner may have delivered these frames, or may do so when it resumes from a pause.
         let parted = self.parted;
         let past = |n: u64| if n <= parted { FLAG_PAST } else { 0 };
         let mut frames = Vec::with_capacity(self.tail.len());

@@ -51,10 +51,10 @@ impl Follower {
             room.shards = followed.shards;
             joins.extend(followed.joins.into_iter().map(|join| (key.clone(), join)));
             let Some(known) = followed.lineage else { continue };
-            // Members may have had frames that are still in the tail here.
+            // Members may already have received frames that are still uncommitted here.
             room.delivered = if known == lineage { followed.last } else { room.last };
             if forks {
-                // Nothing of the tail is given to anybody as something new.
+                // In a new epoch, no inherited frame is delivered as new.
                 room.delivered = room.last;
                 lost.push(key);
             } else if known == lineage && (followed.last >= room.last || room.log.covers(followed.last)) {

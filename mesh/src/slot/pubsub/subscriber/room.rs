@@ -13,11 +13,11 @@ use crate::{
     wire::message::Frame,
 };
 
-/// Frames, and their payload bytes, held while a gap is being filled; beyond them the owner is asked anew.
+/// The most frames and payload bytes buffered while a gap is being filled. Beyond either limit, the node resubscribes.
 const HELD_MAX: usize = 4_096;
 const HELD_BYTES_MAX: usize = 1024 * 1024;
 
-/// Frames that wait for the ones before them.
+/// Frames that are buffered until the missing frames before them arrive.
 #[derive(Debug, Default)]
 pub(crate) struct Held {
     frames: Vec<Arc<Frame>>,
@@ -25,7 +25,7 @@ pub(crate) struct Held {
 }
 
 impl Held {
-    /// Keeps `frame`; `false` if there is no room for it.
+    /// Buffers `frame`. Returns `false` if the buffer is full.
     pub(crate) fn push(&mut self, frame: Arc<Frame>) -> bool {
         let bytes = self.bytes + frame.payload.len();
         let fits = self.frames.len() < HELD_MAX && (bytes <= HELD_BYTES_MAX || self.frames.is_empty());
@@ -36,47 +36,49 @@ impl Held {
         fits
     }
 
-    /// The frames in the order they came.
+    /// The frames in order of arrival.
     pub(crate) fn into_frames(self) -> Vec<Arc<Frame>> {
         self.frames
     }
 }
 
-/// How far the stream of one room is.
+/// The state of one room's subscription.
 #[derive(Debug)]
 pub(crate) enum Stream {
-    /// The owner was asked where the room stands.
+    /// Waiting for the owner to report the room's position.
     Asking {
-        /// When interest was last said; `None` = it must be.
+        /// When the subscription request was last sent; `None` if it still has to be sent.
         asked_at: Option<Instant>,
-        /// Nothing is known to be missing: frames are handed on meanwhile. Else none counts before the owner's answer.
+        /// No frame is known to be missing, so delivery continues meanwhile. Otherwise frames are ignored until the
+        /// owner replies.
         whole: bool,
     },
-    /// Frames arrive and are handed on.
+    /// Frames are delivered as they arrive.
     Following,
-    /// Something is missing and was asked for; newer frames wait.
+    /// Missing frames were requested, and newer frames are buffered.
     Filling {
-        /// The read that fills it.
+        /// The id of the request for the missing frames.
         read: u64,
-        /// Where the filling ends.
+        /// The offset of the last missing frame.
         upto: u64,
-        /// Frames after it.
+        /// The frames that arrived since the request.
         held: Held,
     },
 }
 
-/// One room this node wants.
+/// This node's subscription to one room.
 #[derive(Debug)]
 pub(crate) struct Followed {
     pub(crate) shards: Shards,
     pub(crate) stream: Stream,
-    /// `None` until the owner answered for the first time.
+    /// The room's epoch; `None` until the owner's first reply.
     pub(crate) lineage: Option<u64>,
     pub(crate) head: u64,
     pub(crate) last: u64,
     pub(crate) log: RoomLog,
     pub(crate) joins: Vec<PendingJoin>,
-    /// Set while nobody here is a member: interest is kept a little so that a reconnect costs nothing.
+    /// When the subscription expires. It outlives the last local member briefly, so that a reconnect needs no new
+    /// subscription.
     pub(crate) linger_until: Option<Instant>,
 }
 
@@ -98,12 +100,13 @@ impl Followed {
         matches!(self.stream, Stream::Following)
     }
 
-    /// Whether nothing is known to be missing.
+    /// Whether no frame is known to be missing.
     pub(crate) fn is_whole(&self) -> bool {
         matches!(self.stream, Stream::Following | Stream::Asking { whole: true, .. })
     }
 
-    /// Whether the owner was asked in this very moment: its answer comes behind all that it had shown by then.
+    /// Whether the subscription request was sent at `now`. Its reply then follows every frame that the owner had
+    /// committed by `now`.
     pub(super) fn was_asked_at(&self, now: Instant) -> bool {
         matches!(self.stream, Stream::Asking { asked_at: Some(at), .. } if at == now)
     }
@@ -112,7 +115,7 @@ impl Followed {
         RoomFacts { lineage: self.lineage.unwrap_or(0), head: self.head, last: self.last }
     }
 
-    /// Takes the next frame of the room, if it follows what is here.
+    /// Accepts a frame if it directly follows the room's last one.
     pub(super) fn accept(&mut self, frame: &Arc<Frame>, limits: &Limits) -> Accepted {
         if self.lineage != Some(frame.lineage) || frame.prev > self.last {
             return Accepted::Gap;
@@ -124,7 +127,7 @@ impl Followed {
         Accepted::Next
     }
 
-    /// Goes on behind `n` although not everything up to there is here; `n`, if anything was skipped by that.
+    /// Skips to offset `n` although frames before it are missing. Returns `n` if any frame was skipped.
     pub(super) fn skip_to(&mut self, n: u64) -> Option<u64> {
         if n <= self.last {
             return None;
@@ -134,7 +137,7 @@ impl Followed {
         Some(n)
     }
 
-    /// Takes a frame whose place was proved elsewhere.
+    /// Appends a frame whose continuity the caller has checked.
     pub(crate) fn advance(&mut self, frame: &Arc<Frame>, limits: &Limits) {
         self.last = frame.n;
         self.head = self.head.max(frame.n);
@@ -142,14 +145,14 @@ impl Followed {
     }
 }
 
-/// What `Followed::accept` made of a frame.
+/// The result of `Followed::accept`.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) enum Accepted {
-    /// It is the next one.
+    /// The frame is the room's next one.
     Next,
-    /// It was here before.
+    /// The frame was already received.
     Repeat,
-    /// Something before it is missing.
+    /// An earlier frame is missing, or the epoch differs.
     Gap,
 }
 

@@ -1,7 +1,11 @@
-//! Following: interest said to the owner, its stream checked frame by frame, and what is missing fetched.
+//! Room subscriptions: subscribes at the slot's owner, checks each received frame for continuity, and fetches missing
+//! frames.
 //!
-//! Invariants: the owner's `InterestAck` comes in the same lane as its frames, so what it says and what follows meet
-//! exactly; members see rising `n` without a gap or are told (`Output::Gap`); only the slot's owner is believed.
+//! Invariants:
+//! - The owner's `InterestAck` travels in the same lane as its frames, so the stream starts exactly at the position in
+//!   the ack.
+//! - Members receive rising offsets without a gap, or are notified of the gap (`Output::Gap`).
+//! - Only frames from the slot's owner are accepted.
 
 use std::{sync::Arc, time::Instant};
 
@@ -43,8 +47,8 @@ impl Follower {
         !waits
     }
 
-    /// Keeps a join until the owner has said where `room` stands, and asks it, unless it is being asked. Joins that come meanwhile
-    /// and mind what is on its way here share the next question.
+    /// Queues a join until the owner has reported the position of `room`, and requests that position unless a request
+    /// is in flight. Joins that arrive meanwhile and need a fresh position share the next request.
     fn wait_for_owner(&mut self, room: &RoomKey, mut join: PendingJoin, now: Instant, cx: &mut Context) {
         let Some(followed) = self.rooms.get_mut(room) else { return };
         let checks = followed.is_following();
@@ -61,7 +65,7 @@ impl Follower {
         self.attend(now, cx);
     }
 
-    /// Says to the owner that this node wants `room`.
+    /// Sends the owner a subscription request for `room`.
     pub(crate) fn announce(&mut self, room: &RoomKey, now: Instant, cx: &mut Context) {
         let Some(owner) = self.reachable(cx) else { return };
         if let Some(Followed { stream: Stream::Asking { asked_at, .. }, .. }) = self.rooms.get_mut(room) {
@@ -70,7 +74,7 @@ impl Follower {
         }
     }
 
-    /// The owner's answer: the stream of `room` starts here.
+    /// Handles the owner's reply to a subscription, which gives the position at which the stream of `room` starts.
     pub(crate) fn handle_interest_ack(
         &mut self,
         from: NodeId,
@@ -82,7 +86,7 @@ impl Follower {
             return None;
         }
         let Some(followed) = self.rooms.get_mut(room) else {
-            // Everybody left before the answer came.
+            // All local members left before the reply arrived.
             cx.send(from, self.slot, Control::InterestDrop { room: room.as_bytes() }.encode());
             return None;
         };
@@ -114,7 +118,7 @@ impl Follower {
         Some(Subscribed::Open(std::mem::take(&mut followed.joins)))
     }
 
-    /// A frame the owner stamped.
+    /// On a subscriber: handles a committed frame from the owner.
     pub(crate) fn handle_stamped(&mut self, from: NodeId, frame: &Arc<Frame>, now: Instant, cx: &mut Context) {
         if self.owner != Some(from) {
             return;
@@ -138,7 +142,7 @@ impl Follower {
         }
     }
 
-    /// The stream of `room` is broken: ask the owner where it stands.
+    /// Resubscribes at once after a gap in the stream of `room`, to learn the room's position.
     fn ask_again_now(&mut self, room: &RoomKey, now: Instant, cx: &mut Context) {
         self.ask_again(room);
         self.announce(room, now, cx);
@@ -152,7 +156,8 @@ impl Follower {
         }
     }
 
-    /// What was missing, from the owner. Joins wait one tick longer: their turn comes with the next answer.
+    /// Delivers the missing frames that the owner returned, then the buffered ones. Waiting joins continue at the next
+    /// retry.
     pub(crate) fn handle_filled(
         &mut self,
         room: &RoomKey,
@@ -172,7 +177,7 @@ impl Follower {
         let (upto, held) = (*upto, std::mem::take(held));
         let shards = followed.shards;
         followed.stream = Stream::Following;
-        // What the members get, in order: a frame, or the position behind which something could not be had.
+        // The members' events in order: a frame, or the offset at which a gap ends.
         let mut news: Vec<Result<Arc<Frame>, u64>> = Vec::new();
         for frame in found.frames {
             if frame.n > followed.last {
@@ -197,7 +202,7 @@ impl Follower {
             }
         }
         if broken {
-            // What was held has a hole of its own: the owner is asked where it stands, and that is filled too.
+            // The buffered frames have a gap too. Resubscribe to fetch it.
             self.ask_again(room);
         }
     }

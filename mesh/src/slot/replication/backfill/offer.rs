@@ -1,10 +1,10 @@
-//! Frames on the disk of a node that is neither owner nor replica of their slot.
+//! Offers: reconciles the frames on the disk of a node that is neither owner nor replica of their slot.
 //!
-//! If they may include the last copy of a message, the node sends the owner what it lacks, as a new replica does (`past`), and then
-//! forgets the slot. If they are a prefix of the owner's log, the node keeps them while it may become the replica again, and
-//! otherwise forgets them once the slot has two copies elsewhere.
+//! If they may include the last copy of a message, the node sends the owner what it lacks, as a new replica does, and
+//! then deletes the slot. If they are a prefix of the owner's log, the node keeps them while it may become the replica
+//! again, and otherwise deletes them once the slot has two copies elsewhere.
 //!
-//! Invariant: an offer is to one owner, and starts again with another.
+//! Invariant: an offer is made to one owner, and restarts when the owner changes.
 
 use std::{
     collections::HashSet,
@@ -26,14 +26,14 @@ use crate::{
     },
 };
 
-/// How long a disk waits after its node went out of a slot.
+/// How long a node waits after it has left a replica set before it offers its stored frames.
 const DELAY: Duration = Duration::from_secs(2);
 
-/// The state of one offer.
+/// The progress of offering one slot's stored frames to its owner.
 #[derive(Debug)]
 pub(crate) struct Offer {
     begins_at: Instant,
-    /// How far it is; `Closed` = it was not begun.
+    /// The current step; `Hole::Closed` before the offer has started.
     pub(super) hole: Hole,
     known: Known,
     places: HashSet<(u64, u64)>,
@@ -82,7 +82,7 @@ impl Backfill {
         self.retry_merge(number, terms, cx);
     }
 
-    /// The owner's reply to whether its replica is in sync.
+    /// Handles the owner's reply to whether its replica is in sync, and deletes the slot from this disk if so.
     pub(super) fn handle_replicated(&mut self, number: u16, body: Option<&Bytes>, terms: &Terms, cx: &mut Context) {
         let term = terms.term(number);
         let replicated = Seats { term, part: Part::Owner { copied: true } };
@@ -95,7 +95,7 @@ impl Backfill {
         }
     }
 
-    /// The owner's answer.
+    /// Handles the owner's reply to an offer: its term history, or a page of its stored frames.
     pub(super) fn handle_offered(
         &mut self,
         number: u16,
@@ -123,7 +123,7 @@ impl Backfill {
                 offer.places.extend(scanned.frames.iter().map(|frame| (frame.lineage, frame.n)));
                 offer.hole = if scanned.next == 0 { Hole::Brought } else { Hole::Compared(scanned.next) };
             }
-            // It is asked again.
+            // The request is repeated at the next tick.
             None => return,
         }
         if offer.hole != Hole::Brought {

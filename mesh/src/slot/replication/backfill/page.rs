@@ -1,6 +1,8 @@
-//! The bytes of questions for pages of a copy, and of the pages.
+//! The wire format of backfill requests and pages.
 //!
-//! Invariants: decoding is total and bounded by the bytes there are; a frame of a page pins nothing but itself.
+//! Invariants:
+//! - Decoding never panics, and allocates in proportion to the input.
+//! - A decoded frame does not keep the buffer of its page alive.
 
 use std::{sync::Arc, time::Instant};
 
@@ -21,15 +23,16 @@ use crate::{
     },
 };
 
-/// Bytes of rooms in one page; the room that crosses it is the last.
+/// The target size of a page of rooms. The room that exceeds it is the page's last.
 const PAGE_BYTES: usize = 256 * 1024;
-/// The newest frames of a slot whose publishers are saved at a graceful shutdown, in case another node resends one.
+/// A graceful shutdown saves the origins of this many of a slot's newest frames, in case another node resends one.
 const SAVED_PUBLISHES: u64 = 128;
 
-/// What a page of rooms says.
+/// A backfill page with rooms and their recent frames. The first page also has the term history and the deduplication
+/// state.
 #[derive(Debug, Default, PartialEq)]
 pub(crate) struct RoomsPage {
-    /// The key of the last room; empty = there are no more.
+    /// The key of the page's last room if more pages follow; otherwise empty.
     pub(super) more: Bytes,
     watermark: u64,
     starts: Vec<(u64, TermId)>,
@@ -56,7 +59,7 @@ pub(super) enum Page {
 #[derive(Debug, PartialEq)]
 pub(super) struct PageRequest {
     pub(super) hole: Hole,
-    /// The last frame that the requester needs, and the term that stamped it.
+    /// The offset of the last frame that the requester needs, and the term of that frame.
     pub(super) fence: (u64, TermId),
     /// For a page of rooms: the requester's disk has all frames up to this offset. Must be 0 for a node of version 0.1.
     pub(super) since: u64,
@@ -124,10 +127,11 @@ impl Page {
     }
 }
 
-/// What is read as a page of rooms is written as something that reads the same.
+/// Fuzz target: checks that a decoded page of rooms survives a round trip through the encoder.
 ///
 /// # Panics
-/// The decoder broke an invariant.
+///
+/// If the round trip changes the page.
 #[cfg(fuzzing)]
 pub(crate) fn assert_one_page(bytes: Bytes) {
     let slot = bytes.first().map_or(0, |byte| u16::from(*byte));
@@ -146,7 +150,7 @@ pub(super) fn encode_disk(scanned: &Scanned) -> Bytes {
 }
 
 impl RoomsPage {
-    /// Only which terms stamped what.
+    /// A page with only the log's term history.
     pub(super) fn starts_of(book: &Book) -> RoomsPage {
         RoomsPage { starts: book.starts.iter().collect(), ..RoomsPage::default() }
     }
@@ -155,7 +159,7 @@ impl RoomsPage {
         Starts::told(self.starts)
     }
 
-    /// All of a book that survives a graceful shutdown, without frames: the disk has those.
+    /// The part of a slot's log that a graceful shutdown saves. It has no frames, because the disk has those.
     pub(crate) fn summary(book: &Book) -> RoomsPage {
         let mut page = RoomsPage::first(book);
         // Publishers restart too, perhaps with a lower generation, so single publishes are saved and no high-water marks.
@@ -182,7 +186,7 @@ impl RoomsPage {
         Resume { lineage, n, rooms, watermark: self.watermark }
     }
 
-    /// A page without rooms: the terms and the recent publishes of a book.
+    /// A page without rooms: the term history and the recent publishes of a slot's log.
     fn first(book: &Book) -> RoomsPage {
         RoomsPage {
             watermark: book.watermark,
@@ -193,7 +197,8 @@ impl RoomsPage {
         }
     }
 
-    /// The rooms of a book behind a key, with their frames after offset `since`. The first page also has what was published.
+    /// The page of rooms after the key `after`, with their frames after offset `since`. The first page also has the
+    /// deduplication state.
     pub(super) fn of(book: &Book, after: &[u8], since: u64) -> RoomsPage {
         let later = || RoomsPage { watermark: book.watermark, ..RoomsPage::default() };
         let mut page = if after.is_empty() { RoomsPage::first(book) } else { later() };
@@ -213,7 +218,7 @@ impl RoomsPage {
         page
     }
 
-    /// Adds the page to a copy, which may have frames of its own by now.
+    /// Adds the page to a replica's log, which may have received newer frames meanwhile.
     pub(crate) fn merge_into(self, book: &mut Book, fence: u64, limits: &Limits, now: Instant) {
         let whole = self.more.is_empty();
         if !self.starts.is_empty() && fence != u64::MAX {
@@ -343,7 +348,7 @@ pub(crate) fn take_frame(bytes: &mut Bytes) -> Result<Arc<Frame>, DecodeError> {
     if bytes.len() < len {
         return Err(DecodeError::Truncated);
     }
-    // A page holds many frames: a copy keeps one of them from pinning all.
+    // A page holds many frames. Copy this one so that it does not keep the whole page alive.
     Frame::decode(Bytes::copy_from_slice(&bytes.split_to(len))).map(Arc::new)
 }
 

@@ -1,12 +1,14 @@
-//! What the disk of a new replica has from before: it may be the last copy of a message.
+//! Reconciles the old frames on a new replica's disk, which may include the last copy of a message.
 //!
-//! Whoever comes back from the dead, or from another lineage, has a disk that nobody asked yet. Before it is written anew, the
-//! owner is brought what only that disk has, as at a heal (`heal`). Mostly that is nothing, and the owner's book says so. Where
-//! the book does not say what it has of which lineage, because it was begun from a disk or from a torn copy, the owner's
-//! disk is looked through first.
+//! A node that restarts or comes from another epoch may hold frames that the owner lacks. Before its disk is rewritten,
+//! it merges those frames into the owner's log, as after a partition. Usually there are none, and the owner's term
+//! history proves that. If that history is incomplete, because the owner started from a disk or an unfinished backfill,
+//! the replica first lists the owner's stored frames.
 //!
-//! Invariants: what is shown meanwhile is written behind it; where the owner is silent and this copy is needed, the past does
-//! not hold it up and is forgotten.
+//! Invariants:
+//! - Frames committed meanwhile are buffered and written afterwards.
+//! - If the owner is silent and this copy is needed for a failover, the old frames are discarded so that they do not
+//!   delay it.
 
 use std::{collections::HashSet, sync::Arc};
 
@@ -23,12 +25,13 @@ use crate::{
     wire::{message::Frame, triple::plain},
 };
 
-/// So much may wait to be written; beyond it, it is copied from the owner with the rest.
+/// The most frames and payload bytes buffered during the reconciliation. Beyond either limit, the buffer is dropped and
+/// the backfill fetches those frames.
 const HELD_MAX: usize = 1_024;
 const HELD_BYTES_MAX: usize = 1024 * 1024;
 
 impl Hole {
-    /// Whether pages are asked for.
+    /// Whether this step sends a request.
     pub(super) fn asks(&self) -> bool {
         match self {
             Hole::Starts | Hole::Replicated | Hole::Rooms(_) | Hole::Compared(_) | Hole::Disk(_) => true,
@@ -38,7 +41,8 @@ impl Hole {
 }
 
 impl Backfill {
-    /// The copy has all rooms, and the owner's disk comes next: first it is seen to what this node's has.
+    /// Reconciles this disk's old frames with the owner, after the replica has all rooms and before it fetches the
+    /// stored frames.
     pub(super) fn look_at_past(&mut self, number: u16, terms: &mut Terms, cx: &mut Context) {
         let is_due =
             |copy: &&mut Copy| copy.met && copy.brings.is_none() && matches!(copy.hole, Hole::Disk(0) | Hole::Brought);
@@ -103,14 +107,16 @@ impl Backfill {
         }
     }
 
-    /// Nothing that the owner lacks is on this disk: it gets what the owner's has, and what was shown since.
+    /// Deletes the slot from this disk once the owner has all its frames. A replica then writes the owner's log
+    /// instead.
     fn write_anew(&mut self, number: u16, terms: &mut Terms, cx: &mut Context) {
         cx.disk.forget(number, &mut cx.outputs);
         self.offers.remove(&number);
         self.end_past(number, terms, cx);
     }
 
-    /// The disk has only frames of the owner's log now: a replica writes what it held back and fetches the rest.
+    /// Ends the reconciliation: the disk now has only frames of the owner's log. A replica writes the buffered frames
+    /// and fetches the rest.
     fn end_past(&mut self, number: u16, terms: &mut Terms, cx: &mut Context) {
         let held = self.pasts.remove(&number).unwrap_or_default();
         open_hole(number, terms, cx);
@@ -126,7 +132,7 @@ impl Backfill {
         }
     }
 
-    /// Keeps what waits to be written within bounds.
+    /// Drops the buffered frames if they exceed the limits, and extends the backfill to cover them.
     pub(crate) fn bound_held(&mut self, number: u16, terms: &mut Terms) {
         let Some(held) = self.pasts.get_mut(&number) else { return };
         let bytes: usize = held.iter().map(|frame| frame.payload.len()).sum();
@@ -139,7 +145,7 @@ impl Backfill {
         }
     }
 
-    /// A copy that has all up to its end goes on as it is; of another one there are frames.
+    /// Salvages a replica's state: its log if that has no holes, and otherwise its individual frames.
     pub(crate) fn take_apart(&mut self, number: u16, copy: Copy, cx: &mut Context) -> (Option<Book>, Vec<Arc<Frame>>) {
         let mut held = self.pasts.remove(&number).unwrap_or_default();
         let Some(book) = copy.book else { return (None, held) };

@@ -10,7 +10,7 @@ use crate::slot::election::Hole;
 #[derive(Debug)]
 pub(super) struct Running {
     pub(super) slot: u16,
-    /// The page it is for.
+    /// The backfill step that the request is for.
     pub(super) hole: Hole,
     /// The source pages by offset. The cursor of version 0.1 is opaque.
     pub(super) by_offset: bool,
@@ -20,12 +20,12 @@ pub(super) struct Running {
 #[derive(Debug, Default)]
 pub(crate) struct Requests {
     waiting: BTreeSet<u16>,
-    /// By the id of their `Output::Fetch`.
+    /// The requests in flight, by the id of their `Output::Fetch`.
     running: BTreeMap<u64, Running>,
 }
 
 impl Requests {
-    /// The slot needs another page.
+    /// Queues the slot for its next page, unless it has a request in flight.
     pub(super) fn want(&mut self, slot: u16) {
         if self.running.values().all(|running| running.slot != slot) {
             self.waiting.insert(slot);

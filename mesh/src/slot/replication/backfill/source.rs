@@ -22,7 +22,7 @@ use crate::{
 /// The reply of a node that cannot serve the page.
 pub(super) const REFUSED: [u8; 1] = [0];
 
-/// Another node requests a page.
+/// Serves another node's request for a backfill page.
 pub(crate) fn serve_page(
     request: u64,
     slot: u16,
@@ -72,8 +72,8 @@ pub(crate) fn accept_store_loss(slot: u16, slots: &OpenSlots, cx: &mut Context) 
     }
 }
 
-/// This node's book of a slot, if it has everything up to the fence: as the owner, or as the previous replica. The requester
-/// knows that frames up to the fence are committed, so a previous replica commits them here first.
+/// This node's log of a slot, if it has everything up to the fence: as the owner, or as the previous replica. The
+/// requester knows that frames up to the fence are committed, so a previous replica commits them here first.
 fn source_book<'a>(
     slot: u16,
     (fence, stamped): (u64, TermId),

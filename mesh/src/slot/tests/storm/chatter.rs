@@ -1,6 +1,7 @@
-//! Volatile messages of a run: said by any node at any moment, and what must never come of them.
+//! Volatile messages in the simulator: published by random nodes at random times, and checked.
 //!
-//! Invariants: nobody is given one twice, nobody keeps one, and once everything is well everybody with a member hears all.
+//! Invariants: no shard receives a volatile message twice, and no node stores one. Once the cluster has converged,
+//! every shard with a member receives them all.
 
 use std::collections::BTreeSet;
 
@@ -11,20 +12,20 @@ use crate::{
     wire::message::{FLAG_VOLATILE, Frame},
 };
 
-/// Who was given what: the message, the node and its life, the shard.
+/// One delivery of a volatile message: its number, the node, the node's generation and the shard.
 type Heard = (u64, usize, u64, u8);
 
-/// What was said and heard.
+/// The number of volatile messages published, and their deliveries.
 #[derive(Debug, Default)]
 pub(super) struct Chatter {
     said: u64,
     heard: BTreeSet<Heard>,
 }
 
-/// Nobody waits for the answer: it is there at once and says nothing.
+/// The request id of every volatile publish. The immediate reply is ignored.
 pub(super) const ASK: Ask = Ask { shard: 0, token: 0 };
 
-/// Its payload is no `Key`.
+/// A volatile publish. Its payload does not decode as a `Key`, so the checker ignores it.
 pub(super) fn publish(room: &RoomKey, number: u64) -> Publish {
     let payload = [b"v".as_slice(), &number.to_be_bytes()].concat().into();
     let (id, from) = Default::default();
@@ -36,7 +37,7 @@ fn decode(payload: &[u8]) -> Option<u64> {
 }
 
 impl Storm {
-    /// Somebody says something, now and again.
+    /// Publishes a volatile message from a random node, and schedules the next one.
     pub(super) fn chat(&mut self) {
         if self.publishing {
             let next = self.plan.chatter / 2 + self.rng.below(self.plan.chatter);
@@ -56,7 +57,7 @@ impl Storm {
         number
     }
 
-    /// A shard is given something volatile.
+    /// Records the delivery of a volatile message to a shard, and checks that it is no duplicate.
     pub(super) fn heard(&mut self, at: usize, shard: u8, frame: &Frame) {
         let Some(number) = decode(&frame.payload) else { return };
         self.count("heard");
@@ -65,15 +66,16 @@ impl Storm {
         }
     }
 
-    /// What a node keeps.
+    /// Checks that a frame that a node stores is not volatile.
     pub(super) fn must_not_be_volatile(&mut self, at: usize, frame: &Frame) {
         if frame.is_volatile() {
-            self.judge.blame(format!("node {at} keeps a volatile message: {frame:?}"));
+            self.judge.blame(format!("node {at} stores a volatile message: {frame:?}"));
         }
     }
 
-    /// Everything is well: from every node to every room, every shard with a member hears what is said. A node may still stand
-    /// still for a moment, so it is tried more than once, within the time that a wrong lease lives.
+    /// Checks in a converged cluster that a volatile message from every node to every room reaches every shard with a
+    /// member. A node may still be paused briefly, so this tries up to three times, within the lifetime of a stale
+    /// lease.
     pub(super) fn everybody_hears(&mut self) -> bool {
         let mut unheard = Vec::new();
         for _ in 0..3 {
@@ -83,7 +85,7 @@ impl Storm {
                 return true;
             }
         }
-        self.judge.blame(format!("unheard, as message, node, life, shard: {unheard:?}"));
+        self.judge.blame(format!("undelivered volatile messages (message, node, generation, shard): {unheard:?}"));
         false
     }
 
@@ -101,7 +103,7 @@ impl Storm {
             }
         }
         self.pass(WITHIN).then_some(())?;
-        // Who left meanwhile hears nothing.
+        // Members that left meanwhile are not expected to receive the message.
         let stays = |(room, (_, at, _, shard)): &(usize, Heard)| self.has_member(*at, *shard, *room);
         let unheard = expected.into_iter().filter(stays).map(|(_, heard)| heard);
         Some(unheard.filter(|heard| !self.chatter.heard.contains(heard)).collect())

@@ -1,7 +1,7 @@
-//! Who publishes and who listens, as a client library would.
+//! Simulated publishers and room members that behave like a client library.
 //!
-//! Publishers keep their order, resend what was refused or not answered under the same `id`, and go to another node when
-//! theirs dies. Members join, leave, come back with the position they know, and note what they are shown.
+//! Publishers keep their order, resend refused or timed-out messages under the same `id`, and move to another node when
+//! theirs dies. Members join, leave, rejoin from their last position, and record what they receive.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -14,24 +14,24 @@ use crate::{
     wire::message::{Frame, Refusal},
 };
 
-/// How long a client waits for an answer before it takes it for lost.
+/// How long a publisher waits for a reply before it treats the attempt as lost.
 const PATIENCE: Ms = 12_000;
 
 /// One attempt to publish.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Attempt {
-    /// On its way.
+    /// Sent, and waiting for the reply.
     Sent { token: u64, at: Ms },
-    /// To be sent again with the others.
+    /// Failed, and waiting to be resent in order.
     Again,
 }
 
-/// See the module.
+/// A simulated client that publishes numbered messages to one room.
 #[derive(Debug)]
 pub(super) struct Publisher {
     pub(super) room: usize,
     pub(super) at: Option<usize>,
-    /// Its messages carry an `id`.
+    /// Whether the publisher's messages carry an `id`, which makes resends safe.
     pub(super) ids: bool,
     pub(super) window: usize,
     pub(super) every: Ms,
@@ -39,30 +39,30 @@ pub(super) struct Publisher {
     pub(super) open: BTreeMap<u32, Attempt>,
 }
 
-/// See the module.
+/// A simulated client that joins one room and records what it receives.
 #[derive(Debug)]
 pub(super) struct Member {
     pub(super) room: usize,
     pub(super) shard: u8,
     pub(super) at: Option<usize>,
-    /// The join that waits for its answer, and whether it named a position.
+    /// The pending join: its token and the history that it requested.
     pub(super) joining: Option<(u64, Want)>,
-    /// What it sees, while it is a member.
+    /// The messages received since the last join or gap; `None` while the client is not in the room.
     pub(super) stretch: Option<Stretch>,
-    /// The position it knows, for its return.
+    /// The last known position, from which the member rejoins.
     pub(super) cursor: Option<Stamp>,
-    /// Messages it was shown and has not been told to forget.
+    /// The messages that the member has received. Cleared by a join that is not recovered.
     pub(super) known: BTreeSet<Key>,
-    /// Comes and goes.
+    /// Whether the member repeatedly leaves and rejoins.
     pub(super) restless: bool,
 }
 
-/// Whom an answer is for.
+/// The client request that a reply belongs to.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Asked {
     Publish(usize, u32),
     Join(usize),
-    /// A reading of the judge.
+    /// A history read by the checker.
     Reading,
 }
 
@@ -73,14 +73,14 @@ impl Storm {
         Ask { shard, token: self.tokens }
     }
 
-    /// A node that takes clients, if there is one.
+    /// A random node that accepts clients, if there is one.
     pub(super) fn some_node(&mut self) -> Option<usize> {
         let ready: Vec<usize> = (0..self.nodes.len()).filter(|node| self.nodes[*node].takes_clients()).collect();
         let at = self.rng.below(ready.len() as u64);
         usize::try_from(at).ok().and_then(|at| ready.get(at).copied())
     }
 
-    /// The publisher's next message, if it may send one.
+    /// Sends the publisher's next message if its window allows, and schedules the one after.
     pub(super) fn publish(&mut self, who: usize) {
         let every = self.publishers[who].every;
         if self.publishing {
@@ -119,7 +119,7 @@ impl Storm {
         self.input(node, Input::Publish { room, key, ids, ask });
     }
 
-    /// No answer came.
+    /// Fails a publish attempt that got no reply in time.
     pub(super) fn give_up(&mut self, who: usize, seq: u32, token: u64) {
         if matches!(self.publishers[who].open.get(&seq), Some(Attempt::Sent { token: open, .. }) if *open == token) {
             self.asked.remove(&token);
@@ -127,7 +127,7 @@ impl Storm {
         }
     }
 
-    /// An attempt failed; `unknown` if it may have had an effect all the same.
+    /// Handles a failed attempt. `unknown` means that it may have taken effect anyway.
     fn fail(&mut self, who: usize, seq: u32, unknown: bool) {
         let key = self.key(who, seq);
         if let Some(fate) = self.judge.fates.get_mut(&key) {
@@ -143,7 +143,7 @@ impl Storm {
         }
     }
 
-    /// Sends again, in order, what failed.
+    /// Resends the publisher's failed messages in order.
     pub(super) fn resend(&mut self, who: usize) {
         let open = self.publishers[who].open.iter();
         let again: Vec<u32> = open.filter(|(_, attempt)| **attempt == Attempt::Again).map(|(seq, _)| *seq).collect();
@@ -179,7 +179,7 @@ impl Storm {
         }
     }
 
-    /// The clients of a node lose it: they do not know what became of what they sent.
+    /// Disconnects the clients of a node. The outcome of their pending publishes is unknown.
     pub(super) fn lose_clients(&mut self, node: usize) {
         for who in 0..self.publishers.len() {
             if self.publishers[who].at != Some(node) {
@@ -211,7 +211,7 @@ impl Storm {
         }
     }
 
-    /// What is on its way to a node that is not well is not judged by its time.
+    /// Exempts the pending publishes at a faulty node from the latency check.
     pub(super) fn excuse_clients(&mut self, node: usize) {
         for who in 0..self.publishers.len() {
             if self.publishers[who].at == Some(node) {
@@ -224,7 +224,7 @@ impl Storm {
         }
     }
 
-    /// The publisher finds a node.
+    /// Connects the publisher to a random node.
     pub(super) fn attach(&mut self, who: usize) {
         if self.publishers[who].at.is_some() {
             return;
@@ -238,7 +238,7 @@ impl Storm {
         }
     }
 
-    /// The member asks to join, wherever it finds a node.
+    /// Sends the member's join to its node, or to a random one if it has none.
     pub(super) fn join(&mut self, who: usize) {
         if self.members[who].joining.is_some() || self.members[who].stretch.is_some() {
             return;
@@ -262,7 +262,7 @@ impl Storm {
         self.input(node, Input::Join { room, want, ask });
     }
 
-    /// The member leaves, to come back later.
+    /// Makes the member leave its room, and schedules a rejoin.
     pub(super) fn leave(&mut self, who: usize) {
         let Some(node) = self.members[who].at.filter(|_| self.members[who].stretch.is_some()) else { return };
         let (room, shard) = (self.members[who].room, self.members[who].shard);
@@ -305,7 +305,7 @@ impl Storm {
                 }
             }
             (Asked::Reading, Answer::History(result)) => drop(self.readings.insert((node, token), result)),
-            (asked, answer) => self.judge.blame(format!("{asked:?} was answered by {answer:?}")),
+            (asked, answer) => self.judge.blame(format!("unexpected reply to {asked:?}: {answer:?}")),
         }
     }
 
@@ -325,10 +325,10 @@ impl Storm {
         let same = since.is_some_and(|(_, lineage)| lineage == Some(history.lineage));
         let recovered = history.recovered == Some(true);
         if self.judge.rules.strict && since.is_some() && !recovered {
-            self.judge.blame(format!("false recovered=false: member {who} of room {room}, same lineage: {same}"));
+            self.judge.blame(format!("false recovered=false: member {who} of room {room}, same epoch: {same}"));
         }
         if recovered && !same {
-            self.judge.blame(format!("recovered=true into another lineage: member {who} of room {room}"));
+            self.judge.blame(format!("recovered=true across epochs: member {who} of room {room}"));
         }
         if since.is_some() {
             self.count(if recovered { "recovered" } else { "not recovered" });
@@ -360,7 +360,7 @@ impl Storm {
         }
     }
 
-    /// The shard's members get a frame.
+    /// Delivers a frame to the shard's members, and checks its epoch, order and uniqueness.
     pub(super) fn delivered(&mut self, node: usize, shard: u8, frame: &Frame) {
         let (Some(key), Some(room)) = (Key::decode(&frame.payload), self.room(&frame.room)) else { return };
         let place = (frame.lineage, frame.n);
@@ -371,12 +371,14 @@ impl Storm {
             if stretch.lineage != frame.lineage {
                 let was = stretch.lineage;
                 return self.judge.blame(format!(
-                    "epoch lie: member {who} of room {room} in lineage {was:x} is given {key:?} at {place:x?} without notice"
+                    "epoch change without a gap notice: member {who} of room {room} in epoch {was:x} received \
+                     {key:?} at {place:x?}"
                 ));
             }
             if frame.n <= cursor.n {
                 return self.judge.blame(format!(
-                    "reordered or repeated: member {who} of room {room} at {cursor:x?} is given {key:?} at {place:x?}"
+                    "reordered or repeated: member {who} of room {room} at {cursor:x?} received {key:?} at \
+                     {place:x?}"
                 ));
             }
             stretch.seen.push((frame.n, key));
@@ -388,14 +390,15 @@ impl Storm {
         }
     }
 
-    /// The shard's members are told that something is missing.
+    /// Delivers a gap notice to the shard's members.
     pub(super) fn told_of_gap(&mut self, node: usize, shard: u8, room: usize, stamp: Stamp) {
         for who in self.listeners(node, shard, room) {
             self.count("gaps");
-            // Nodes that find each other one by one may begin a slot twice, until they all know each other.
+            // During startup, nodes that discover each other one by one may open a slot twice, so gaps are allowed
+            // then.
             if self.judge.rules.strict && self.full {
                 self.judge.blame(format!(
-                    "a gap for member {who} of room {room} though one fault must cost none: {stamp:x?}"
+                    "gap for member {who} of room {room}, although a single fault must cause none: {stamp:x?}"
                 ));
             }
             self.end_stretch(who, false);

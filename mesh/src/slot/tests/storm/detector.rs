@@ -1,7 +1,9 @@
-//! What each node believes of the others: a failure detector that needs its time, separately at every node.
+//! A simulated failure detector: each node notices changes of its peers after its own random delay.
 //!
-//! Invariants: a belief changes only after the truth has been another for a while without a break; a node that stood still
-//! begins to count anew; a view is handed out one settle time after the last change.
+//! Invariants:
+//! - A node's belief about a peer changes only after the true state has differed continuously for a while.
+//! - A node that was paused restarts these delays.
+//! - A new view is delivered one settle time after a change.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -11,14 +13,14 @@ use std::{
 use super::{Event, Input, Ms, Storm};
 use crate::{Member, MemberState, NodeId, Table, View};
 
-/// How often everybody looks.
+/// The interval between runs of the failure detectors.
 const LOOK: Ms = 100;
-/// `Timings::settle`.
+/// The delay between a detected change and the new view, as in `Timings::settle`.
 const SETTLE: Ms = 300;
-/// A pause that short is not noticed by anybody.
+/// A pause up to this long is never detected.
 const UNNOTICED: Ms = 1_500;
 
-/// What is known of another node.
+/// The state of a peer, as one node believes it to be.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Belief {
     Unknown,
@@ -26,26 +28,26 @@ pub(super) enum Belief {
     Down { generation: u64 },
 }
 
-/// One node's knowledge of another.
+/// One node's current and upcoming belief about a peer.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Opinion {
     pub(super) belief: Belief,
-    /// What it will be believed to be, since when it is so, and when that will be noticed.
+    /// The next belief, and when it takes effect.
     next: Option<(Belief, Ms)>,
 }
 
-/// Everybody's opinions.
+/// The failure detectors of all nodes.
 #[derive(Default)]
 pub(super) struct Detector {
     opinions: BTreeMap<(usize, usize), Opinion>,
-    /// When a changed view is handed out.
+    /// By node: when its changed view will be delivered.
     unsettled: BTreeMap<usize, Ms>,
     versions: BTreeMap<usize, u64>,
-    /// Since when a process stands still.
+    /// By node: since when it has been paused.
     pub(super) still: BTreeMap<usize, Ms>,
 }
 
-/// Tables are costly to build and there are few.
+/// The slot table for these nodes. Tables are cached, because they are slow to build and few.
 pub(super) fn table(nodes: &[NodeId]) -> Arc<Table> {
     static TABLES: Mutex<BTreeMap<Vec<u16>, Arc<Table>>> = Mutex::new(BTreeMap::new());
     let key: Vec<u16> = nodes.iter().map(|node| node.0).collect();
@@ -53,7 +55,7 @@ pub(super) fn table(nodes: &[NodeId]) -> Arc<Table> {
 }
 
 impl Storm {
-    /// A new process knows nobody.
+    /// Resets a restarted node's beliefs about its peers.
     pub(super) fn forget_beliefs(&mut self, at: usize) {
         self.detector.still.remove(&at);
         for peer in 0..self.nodes.len() {
@@ -61,7 +63,7 @@ impl Storm {
         }
     }
 
-    /// A process that stood still has missed what would have told it: it counts anew.
+    /// Restarts the detection delays of a node that resumes from a pause, during which it observed nothing.
     pub(super) fn detect_anew(&mut self, at: usize) {
         self.detector.still.remove(&at);
         for peer in 0..self.nodes.len() {
@@ -71,7 +73,7 @@ impl Storm {
         }
     }
 
-    /// Everybody looks at everybody.
+    /// Runs the failure detector of every running node.
     pub(super) fn look(&mut self) {
         self.at(LOOK, Event::Look);
         self.look_at_terms();
@@ -94,7 +96,7 @@ impl Storm {
         let now = self.now;
         let Some(opinion) = self.detector.opinions.get(&(at, peer)).copied() else { return };
         let truth = match (truth, opinion.belief) {
-            // Nobody missed it.
+            // A peer that is unknown or already down is not reported as down again.
             (Belief::Down { .. }, Belief::Unknown | Belief::Down { .. }) => opinion.belief,
             (truth, _) => truth,
         };
@@ -114,7 +116,7 @@ impl Storm {
         }
     }
 
-    /// How long the change takes to be believed.
+    /// A random delay until a change is detected.
     fn notice(&mut self, truth: Belief, belief: Belief) -> Ms {
         let (least, most) = match (truth, belief) {
             (Belief::Down { .. }, Belief::Alive { draining: true, .. }) => (300, 1_500),
@@ -130,7 +132,7 @@ impl Storm {
         let generation = node.generation;
         let still = self.detector.still.get(&peer).is_some_and(|since| since + UNNOTICED < self.now);
         let reached = |a, b| !self.network.are_apart(a, b);
-        // Others are asked to look, too.
+        // Indirect probes: a peer that a third node can reach counts as alive.
         let through = |other| self.is_well(other) && reached(at, other) && reached(other, peer);
         let cut =
             !reached(at, peer) && !(0..self.nodes.len()).any(|other| other != at && other != peer && through(other));
@@ -140,7 +142,7 @@ impl Storm {
         Belief::Alive { generation, draining: node.draining.is_some() }
     }
 
-    /// The node's own view, as it is now.
+    /// Delivers the node's current view to its slots.
     pub(super) fn hand_view(&mut self, at: usize) {
         self.detector.unsettled.remove(&at);
         let version = self.detector.versions.entry(at).or_insert(0);
@@ -167,7 +169,7 @@ impl Storm {
         let ids: Vec<NodeId> = members.iter().map(|member| member.node).collect();
         let numbers: Vec<u64> = members.iter().map(|member| u64::from(member.node.0)).collect();
         self.trace.note(self.now, at, "view", &numbers, || format!("{numbers:?}"));
-        // A node takes clients when it knows everybody who is there, or after a while.
+        // A node accepts clients once it knows all healthy nodes, or after a timeout.
         let all: BTreeSet<u64> =
             (0..self.nodes.len()).filter(|peer| self.is_well(*peer)).map(|peer| peer as u64).collect();
         let known: BTreeSet<u64> = numbers.iter().copied().collect();
@@ -182,7 +184,7 @@ impl Storm {
         self.nodes[at].slots.as_ref().is_some_and(|slots| slots.cx.liveness.has_members())
     }
 
-    /// Whether everybody believes what is true.
+    /// Whether every running node's view matches the true state.
     pub(super) fn is_agreed(&self) -> bool {
         let up: Vec<usize> = (0..self.nodes.len()).filter(|at| self.nodes[*at].is_up()).collect();
         up.iter().all(|at| {

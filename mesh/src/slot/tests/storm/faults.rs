@@ -1,36 +1,36 @@
-//! What strikes: processes die, stand still, drain and come back; nodes are cut off; links break; lanes are full.
+//! Fault injection: crashes, pauses, drains, partitions, broken links, full lanes, disk faults and clock skew.
 
 use std::time::Duration;
 
 use super::{Event, Ms, Storm, network::pair};
 use crate::slot::HandoverWatch;
 
-/// The most that a clock is wrong: far less than what is remembered by the time of day.
+/// The maximum clock skew, far below every window that is measured by the wall clock.
 const CLOCK_MAX: Ms = 30_000;
 
-/// What may strike, each with its weight.
+/// A kind of fault.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Fault {
     Crash,
     Pause,
     Slow,
-    /// One node is cut off from some others.
+    /// One node is partitioned from some or all of the others.
     Cut,
-    /// A link breaks and is made anew.
+    /// A link breaks and reconnects.
     Break,
     Full,
-    /// What one node sends does not arrive at another, though the other way is open.
+    /// A one-way partition: one node's messages do not reach another, while the reverse direction works.
     OneWay,
-    /// A disk takes nothing for a while.
+    /// A disk rejects writes for a while.
     Disk,
-    /// A disk takes long for everything.
+    /// A disk is slow for a while.
     SlowDisk,
-    /// A clock is set.
+    /// A node's wall clock jumps.
     Clock,
     Drain,
 }
 
-/// The faults of a storm: the more often one stands here, the more often it strikes.
+/// The fault mix of the `storm` run. A fault that is listed more often is injected more often.
 pub(super) const ALL: &[Fault] = &[
     Fault::Crash,
     Fault::Pause,
@@ -49,7 +49,7 @@ pub(super) const ALL: &[Fault] = &[
 ];
 
 impl Storm {
-    /// Something strikes somebody, and the next is already on its way.
+    /// Injects a random fault into a random node, and schedules the next fault.
     pub(super) fn strike(&mut self) {
         if self.now >= self.plan.storm_until {
             return;
@@ -151,7 +151,7 @@ impl Storm {
         self.nodes[at].clock = clock;
     }
 
-    /// The disk takes frames, or does not.
+    /// Sets whether the node's disk accepts writes.
     pub(super) fn set_storage(&mut self, at: usize, ok: bool) {
         self.nodes[at].store_failed = !ok;
         if !ok {
@@ -160,7 +160,7 @@ impl Storm {
         }
     }
 
-    /// The process is killed and comes back after a while.
+    /// Kills the process, and restarts it after `away`.
     pub(super) fn crash(&mut self, at: usize, away: Ms, volume_lost: bool) {
         self.excuse_clients(at);
         self.judge.crashes.push(self.now);
@@ -170,14 +170,14 @@ impl Storm {
         }
     }
 
-    /// The process stands still.
+    /// Pauses the process for `lasts`.
     pub(super) fn pause(&mut self, at: usize, lasts: Ms) {
         if self.nodes[at].paused.is_some() {
             return;
         }
         self.count("pauses");
         self.excuse(at, lasts);
-        self.trace.note(self.now, at, "stands still", &[lasts], || format!("for {lasts} ms"));
+        self.trace.note(self.now, at, "pauses", &[lasts], || format!("for {lasts} ms"));
         self.nodes[at].paused = Some(self.now + lasts);
         self.detector.still.insert(at, self.now);
         for other in (0..self.nodes.len()).filter(|other| *other != at) {
@@ -186,7 +186,7 @@ impl Storm {
         self.at(lasts, Event::WakeUp(at));
     }
 
-    /// A short pause that nobody should notice.
+    /// A pause that is too short to be detected.
     pub(super) fn stall(&mut self, at: usize, lasts: Ms) {
         if self.nodes[at].is_up() && self.nodes[at].paused.is_none() {
             self.nodes[at].paused = Some(self.now + lasts);
@@ -194,7 +194,7 @@ impl Storm {
         }
     }
 
-    /// Two nodes cannot reach each other.
+    /// Partitions two nodes from each other for `lasts`.
     pub(super) fn cut(&mut self, a: usize, b: usize, lasts: Ms) {
         if self.network.are_apart(a, b) {
             return;
@@ -206,7 +206,7 @@ impl Storm {
         self.starve(pair(a, b).0, lasts);
     }
 
-    /// What one sends does not arrive at the other.
+    /// Drops the traffic in one direction for `lasts`.
     pub(super) fn cut_way(&mut self, from: usize, to: usize, lasts: Ms) {
         if !self.network.is_cut(from, to) {
             self.count("one-way cuts");
@@ -217,7 +217,7 @@ impl Storm {
     }
 
     fn close_way(&mut self, from: usize, to: usize, lasts: Ms) {
-        self.trace.note(self.now, from, "is cut off", &[to as u64, lasts], || format!("from N{to} for {lasts} ms"));
+        self.trace.note(self.now, from, "is partitioned", &[to as u64, lasts], || format!("from N{to} for {lasts} ms"));
         self.network.cuts.insert((from, to), self.now);
         self.at(lasts, Event::Mend((from, to), self.now));
     }
@@ -225,11 +225,12 @@ impl Storm {
     pub(super) fn mend(&mut self, way: (usize, usize), since: Ms) {
         if self.network.cuts.get(&way) == Some(&since) {
             self.network.cuts.remove(&way);
-            self.trace.note(self.now, way.0, "is back", &[way.1 as u64], || format!("with N{}", way.1));
+            self.trace.note(self.now, way.0, "reconnects", &[way.1 as u64], || format!("with N{}", way.1));
         }
     }
 
-    /// The node says that it goes; it ends when it holds no slot, or the handover stalls for 10 s. `away` = until it comes back.
+    /// Starts draining a node. It exits when it holds no slot or the handover stalls for 10 s, and restarts after
+    /// `away`.
     pub(super) fn drain(&mut self, at: usize, away: Ms) {
         if self.nodes[at].draining.is_some() || self.nodes[at].paused.is_some() {
             return;
@@ -245,14 +246,14 @@ impl Storm {
         self.at(wait, Event::Depart { at, since: self.now });
     }
 
-    /// The clients of a draining node are sent to another.
+    /// Moves the clients of a draining node to other nodes.
     pub(super) fn depart(&mut self, at: usize, since: Ms) {
         if self.nodes[at].draining == Some(since) && self.nodes[at].paused.is_none() {
             self.lose_clients(at);
         }
     }
 
-    /// Looks whether a draining node may end.
+    /// Stops a draining node if its handover has finished or stalled, and otherwise checks again later.
     pub(super) fn drained(&mut self, at: usize, since: Ms, away: Ms) {
         let (now, has_heirs) = (self.instant(), self.sees_heirs(at));
         let node = &mut self.nodes[at];
@@ -273,9 +274,9 @@ impl Storm {
         }
     }
 
-    /// Everything is well again: whoever is away comes back, whoever stands still moves.
+    /// Ends all faults: removes partitions, repairs disks, resumes paused nodes and restarts stopped ones.
     pub(super) fn heal(&mut self) {
-        self.trace.note(self.now, 0, "all heals", &[], String::new);
+        self.trace.note(self.now, 0, "all faults end", &[], String::new);
         self.network.cuts.clear();
         for at in 0..self.nodes.len() {
             self.nodes[at].full.clear();
@@ -290,7 +291,7 @@ impl Storm {
         }
     }
 
-    /// What clients of this node send for so long is not judged by its time.
+    /// Exempts the node's clients from the latency check during a fault and for six seconds after it.
     fn excuse(&mut self, at: usize, lasts: Ms) {
         self.excuse_clients(at);
         let until = self.now.saturating_add(lasts).saturating_add(6_000);

@@ -1,14 +1,16 @@
-//! What must never be seen, judged by what clients were shown and told (`semantics.md` 3, `reliability.md` 2.3).
+//! The checker: verifies the delivery guarantees against the messages and replies that clients received.
 //!
-//! Invariants: nothing here is forgotten during a run; nothing is asked of the nodes that a client could not know, but who
-//! holds a frame; the first thing that is wrong ends the run.
+//! Invariants:
+//! - The checker keeps all its records for the whole run.
+//! - It uses only what clients can observe, except for which nodes hold a frame.
+//! - The first violation ends the run.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::Ms;
 use crate::slot::Stamp;
 
-/// A message: its publisher and its number there.
+/// Identifies a message by its publisher and sequence number.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Key(pub(super) u32, pub(super) u32);
 
@@ -23,19 +25,19 @@ impl Key {
     }
 }
 
-/// A place in a room: lineage and number.
+/// A position in a room: epoch and offset.
 pub(super) type Place = (u64, u64);
 
-/// What one member saw between two breaks of its continuity.
+/// The messages that one member received without interruption, from a join or gap to the next gap or leave.
 #[derive(Clone, Debug)]
 pub(super) struct Stretch {
     pub(super) lineage: u64,
-    /// Exclusive.
+    /// The offset after which the segment starts.
     pub(super) after: u64,
     pub(super) seen: Vec<(u64, Key)>,
-    /// What it had seen before, in another lineage: that is not given to it again.
+    /// Messages that the member received earlier, perhaps in another epoch, and must not receive again.
     pub(super) known: BTreeSet<Key>,
-    /// It is a member still.
+    /// The member was still in the room at the end of the run.
     pub(super) open: bool,
 }
 
@@ -45,47 +47,47 @@ impl Stretch {
     }
 }
 
-/// What became of one message.
+/// The checker's record of one published message.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Fate {
     pub(super) room: usize,
     pub(super) first_sent: Ms,
     pub(super) ok: Option<(Stamp, Ms)>,
-    /// An attempt may have had an effect that nobody was told of.
+    /// An attempt got no definite reply, so it may have taken effect.
     pub(super) unknown: bool,
-    /// Its publisher stayed where it was, at a node that was well, until the answer.
+    /// The publisher stayed on a healthy node until the reply, so the latency check applies.
     pub(super) calm: bool,
     pub(super) attempts: u32,
-    /// Lives that wrote it and were not told to forget it, whatever place it has there.
+    /// The incarnations that stored the message, at any position, and have not deleted it.
     pub(super) holders: BTreeSet<(usize, u64)>,
-    /// Lives that ever held it.
+    /// The incarnations that ever held the message.
     pub(super) held: BTreeSet<(usize, u64)>,
 }
 
-/// How a run is judged.
+/// The guarantees that a run must meet.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Rules {
-    /// No lineage may change and nothing may be lost, whatever happens to one node.
+    /// No epoch may change and no message may be lost, whatever happens to a single node.
     pub(super) strict: bool,
-    /// What was acked so shortly before a crash may be lost: one node alone.
+    /// Messages acked within this time before a crash may be lost, as when no other node survives.
     pub(super) loses: Option<Ms>,
-    /// The longest that a publisher at a node that is well may wait.
+    /// The longest that a publisher on a healthy node may wait for its ack.
     pub(super) pause: Option<Ms>,
 }
 
-/// Everything that anybody was shown.
+/// Records everything that clients observed, and the violations found.
 pub(super) struct Judge {
     pub(super) rules: Rules,
-    /// Per room.
+    /// The delivered messages of each room, by position.
     shown: Vec<BTreeMap<Place, Key>>,
-    /// Per slot, because a number is the slot's.
+    /// The delivered messages by slot and position, because offsets are unique per slot.
     places: BTreeMap<(u16, Place), Key>,
     pub(super) fates: BTreeMap<Key, Fate>,
     stretches: Vec<(usize, usize, Stretch)>,
     pub(super) broken: Vec<String>,
     /// When processes were killed.
     pub(super) crashes: Vec<Ms>,
-    /// What was acked, is gone, and had to go: nobody who held it lived on.
+    /// The number of acked messages that were lost permissibly, because no holder survived.
     pub(super) lost: usize,
 }
 
@@ -107,7 +109,8 @@ impl Judge {
         self.broken.push(what);
     }
 
-    /// Somebody was shown, or told of, a frame. Whether it is the first time.
+    /// Records that a client received a frame or its position, and checks that no other message has that position.
+    /// Returns whether the position is new.
     pub(super) fn show(&mut self, room: usize, slot: u16, place: Place, key: Key) -> bool {
         match self.places.insert((slot, place), key) {
             None => {
@@ -122,24 +125,24 @@ impl Judge {
         }
     }
 
-    /// A publish was answered with its place.
+    /// Records the ack of a publish, and checks that it agrees with earlier acks.
     pub(super) fn ok(&mut self, key: Key, stamp: Stamp, now: Ms) {
         let Some(fate) = self.fates.get_mut(&key) else { return };
         match fate.ok {
             Some((first, _)) if first.lineage == stamp.lineage && first.n != stamp.n => {
-                self.blame(format!("two places for {key:?}: {first:?} and {stamp:?}"));
+                self.blame(format!("two positions for {key:?}: {first:?} and {stamp:?}"));
             }
             Some(_) => {}
             None => fate.ok = Some((stamp, now)),
         }
     }
 
-    /// A member's continuity ended: it left, was told of a gap, or the run is over.
+    /// Records a finished segment: the member left, got a gap notice, or the run ended.
     pub(super) fn close(&mut self, member: usize, room: usize, stretch: Stretch) {
         self.stretches.push((member, room, stretch));
     }
 
-    /// All that members saw without a break is all there was.
+    /// Checks that no member missed a message within a segment.
     pub(super) fn judge_stretches(&mut self) {
         for (member, room, stretch) in std::mem::take(&mut self.stretches) {
             let upto = if stretch.open { u64::MAX } else { stretch.last() };
@@ -153,7 +156,8 @@ impl Judge {
             {
                 let (after, last) = (stretch.after, stretch.last());
                 self.blame(format!(
-                    "gap undetected: member {member} of room {room} saw {after}..{last} of lineage {:x}{} without {missed:?}",
+                    "gap undetected: member {member} of room {room} saw {after}..{last} of epoch {:x}{} without \
+                     {missed:?}",
                     stretch.lineage,
                     if stretch.open { " and on" } else { "" },
                 ));
@@ -161,7 +165,7 @@ impl Judge {
         }
     }
 
-    /// The final history of a room against all that was promised.
+    /// Checks a room's final history for phantom, duplicate, moved and lost messages.
     pub(super) fn judge_room(
         &mut self,
         room: usize,
@@ -177,7 +181,7 @@ impl Judge {
         for (key, places) in &at {
             match self.fates.get(key) {
                 None => blames.push(format!("phantom: {key:?} in room {room}")),
-                Some(fate) if fate.room != room => blames.push(format!("foreign: {key:?} in room {room}")),
+                Some(fate) if fate.room != room => blames.push(format!("wrong room: {key:?} in room {room}")),
                 Some(fate) if fate.ok.is_none() && !fate.unknown => {
                     blames.push(format!("phantom: {key:?} was refused and is in room {room} at {places:?}"));
                 }
@@ -192,13 +196,13 @@ impl Judge {
             let late = |crash: &Ms| self.rules.loses.is_some_and(|loses| *crash >= acked && *crash <= acked + loses);
             match at.get(key).map(Vec::as_slice) {
                 Some([place]) if place.0 == stamp.lineage && place.1 != stamp.n => {
-                    blames.push(format!("moved: {key:?} was answered {stamp:?} and is at {place:?} of room {room}"));
+                    blames.push(format!("moved: {key:?} was acked as {stamp:?} and is at {place:?} of room {room}"));
                 }
                 Some(_) => {}
                 None if self.crashes.iter().any(late) => self.lost += 1,
                 None if stamp.lineage == lineage => {
                     blames.push(format!(
-                        "lost: {key:?} was answered {stamp:x?}; room {room} has it not, in the same lineage"
+                        "lost: {key:?} was acked as {stamp:x?} and is missing from room {room}, in the same epoch"
                     ));
                 }
                 None if self.rules.strict
@@ -207,7 +211,8 @@ impl Judge {
                 {
                     let holders: Vec<_> = fate.holders.intersection(alive).collect();
                     blames.push(format!(
-                        "lost: {key:?} was answered {stamp:x?}; room {room} has it not, {holders:?} held it"
+                        "lost: {key:?} was acked as {stamp:x?} and is missing from room {room}, although \
+                         {holders:?} held it"
                     ));
                 }
                 None => self.lost += 1,
@@ -217,8 +222,8 @@ impl Judge {
         self.judge_order(room, history);
     }
 
-    /// Whoever was acked before another was sent comes before it, if both are of one publisher and one lineage: what a heal
-    /// brings from another lineage comes behind what was there.
+    /// Checks that a message acked before another was sent precedes it, for one publisher within one epoch. Merged
+    /// messages are exempt, because they are appended after the existing ones.
     fn judge_order(&mut self, room: usize, history: &[(Place, Key)]) {
         let mut newest: BTreeMap<(u64, u32), (u64, Key)> = BTreeMap::new();
         for (place, key) in history {
@@ -237,7 +242,7 @@ impl Judge {
         }
     }
 
-    /// The longest that a publisher at a node that was well waited for its answer.
+    /// The longest that a publisher on a healthy node waited for an ack, among messages first sent at or after `from`.
     pub(super) fn longest_wait(&self, from: Ms) -> Ms {
         let waits = self.fates.values().filter(|fate| fate.calm && fate.first_sent >= from);
         waits.filter_map(|fate| Some(fate.ok?.1 - fate.first_sent)).max().unwrap_or_default()

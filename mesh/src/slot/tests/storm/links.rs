@@ -1,6 +1,6 @@
-//! What the network does: links that come and go, frames and questions on their way.
+//! Simulated network events: links that connect and break, and frames and requests in flight.
 //!
-//! Invariant: nothing reaches a process that was not sent to that very life of the node.
+//! Invariant: a message reaches only the incarnation that it was sent to.
 
 use bytes::Bytes;
 
@@ -9,13 +9,13 @@ use super::{
     network::{Told, pair},
 };
 
-/// Within this time two ends of a link notice that nothing comes (`Timings::idle` is 5 s).
+/// The range of times after which an idle link is closed (`Timings::idle` is 5 s).
 const IDLE: (Ms, Ms) = (3_500, 6_000);
-/// A question without an answer.
+/// The timeout of a request to a peer.
 const QUESTION: Ms = 5_000;
 
 impl Storm {
-    /// How long something takes on its way: mostly nothing to speak of.
+    /// A random network delay, usually a short one.
     pub(super) fn delay(&mut self) -> Ms {
         let most = match self.rng.below(20) {
             0 => self.plan.delay,
@@ -25,13 +25,13 @@ impl Storm {
         10 + self.rng.below(most.max(1)) / 10 * 10
     }
 
-    /// Something that the node's own threads answer.
+    /// Schedules an input from the node's own threads, after a random delay of up to `most`.
     pub(super) fn later(&mut self, at: usize, most: Ms, input: Input) {
         let (life, wait) = (self.nodes[at].generation, 10 + self.rng.below(most) / 10 * 10);
         self.at(wait, Event::Later { at, life, input });
     }
 
-    /// The node dials everybody, and everybody it.
+    /// Schedules connections between the node and all others.
     pub(super) fn dial_all(&mut self, at: usize) {
         for other in (0..self.nodes.len()).filter(|other| *other != at) {
             self.dial(pair(at, other).0, 1_500);
@@ -45,7 +45,7 @@ impl Storm {
         }
     }
 
-    /// A connection is made, if both are there and nothing is in between.
+    /// Opens a link if both nodes are running and can reach each other.
     pub(super) fn dialled(&mut self, (a, b): (usize, usize)) {
         self.network.dialling.remove(&(a, b));
         if !self.nodes[a].is_up() || !self.nodes[b].is_up() {
@@ -60,7 +60,7 @@ impl Storm {
             if link.lives == lives && link.broke.is_none() {
                 return;
             }
-            // Whoever has not noticed that the old link is dead learns it from the new one.
+            // A side that has not noticed the old link's failure learns of it from the new link.
             let id = link.id;
             self.tell(a, b, id, Told::Down);
             self.tell(b, a, id, Told::Down);
@@ -73,7 +73,7 @@ impl Storm {
         }
     }
 
-    /// One side learns of a link, or of its end.
+    /// Notifies one side that a link is up or down.
     pub(super) fn tell(&mut self, at: usize, peer: usize, id: u64, what: Told) {
         let up = self.nodes[at].is_up();
         let Some((link, side)) = self.network.named(at, peer, id) else { return };
@@ -84,7 +84,7 @@ impl Storm {
             (Told::Nothing | Told::Up | Told::Down, _) => return,
         };
         link.told[side] = what;
-        // A process that came after the one at this end was never told of the link.
+        // A later incarnation at this end never knew of the link.
         let mine = link.lives[side];
         let (gone, pair) = (link.told == [Told::Down; 2], pair(at, peer).0);
         if let Some(input) = input.filter(|_| up && mine == self.nodes[at].generation) {
@@ -103,7 +103,7 @@ impl Storm {
         }
     }
 
-    /// A link breaks; each side notices in its own time.
+    /// Breaks a link. Each side notices after its own random delay within `notice`.
     pub(super) fn break_link(&mut self, (a, b): (usize, usize), notice: [(Ms, Ms); 2]) {
         let now = self.now;
         let slack = [self.rng.below(200), self.rng.below(200)];
@@ -119,7 +119,7 @@ impl Storm {
         self.at(waits[1], Event::Tell { at: b, peer: a, link: id, what: Told::Down });
     }
 
-    /// The process at one end is gone.
+    /// Breaks all links of a process that has stopped.
     pub(super) fn lose_links(&mut self, at: usize, clean: bool) {
         for (a, b) in self.network.pairs() {
             if a == at || b == at {
@@ -129,7 +129,7 @@ impl Storm {
         }
     }
 
-    /// Both sides hear nothing of each other for so long that they give the link up.
+    /// Breaks a link whose idle timeout has expired.
     pub(super) fn idle(&mut self, pair: (usize, usize), id: u64) {
         let (a, b) = pair;
         if self.network.named(a, b, id).is_some_and(|(link, _)| link.broke.is_none()) {
@@ -137,7 +137,7 @@ impl Storm {
         }
     }
 
-    /// The links of a pair that cannot hear each other will be given up, unless that ends before.
+    /// Schedules the idle timeout of a link that carries no traffic for `lasts`, if that is long enough.
     pub(super) fn starve(&mut self, pair: (usize, usize), lasts: Ms) {
         let wait = IDLE.0 + self.rng.below(IDLE.1 - IDLE.0);
         if let Some((link, _)) = self.network.link(pair.0, pair.1)
@@ -148,14 +148,14 @@ impl Storm {
         }
     }
 
-    /// The next frame of a lane arrives, if its link still brings it.
+    /// Delivers the next frame of a lane, unless the link has lost it.
     pub(super) fn arrive(&mut self, from: usize, to: usize, id: u64, lane: u8) {
         let (now, cut) = (self.now, self.network.is_cut(from, to));
         let Some((link, side)) = self.network.named(from, to, id) else { return };
         let there = 1 - side;
         let again = Event::Arrive { from, to, link: id, lane };
         match (link.broke, link.told[there]) {
-            // It is sent again and again until the cut is over or the link is given up.
+            // The frame is retransmitted until the partition ends or the link times out.
             (None, _) if cut => return self.at(100, again),
             (_, Told::Nothing) => return self.at(super::TICK, again),
             (_, Told::Up | Told::Down) => {}
@@ -167,13 +167,13 @@ impl Storm {
         }
     }
 
-    /// Something that the node's disk answers.
+    /// Schedules a reply from the node's disk.
     pub(super) fn disk_answers(&mut self, at: usize, input: Input) {
         let most = if self.nodes[at].store.is_slow(self.now) { 1_500 } else { 30 };
         self.later(at, most, input);
     }
 
-    /// A question to a peer, outside of the lanes.
+    /// Sends a request to a peer, outside the lanes.
     pub(super) fn question(&mut self, at: usize, read: u64, to: usize, request: Bytes) {
         self.trace.note(self.now, at, "asks", &[to as u64, read], || format!("N{to}"));
         self.trace.bytes(&request);

@@ -1,6 +1,6 @@
-//! Faults at a moment that lasts for some milliseconds: one chosen at random hits it too seldom.
+//! Faults aimed at protocol states that last only milliseconds, which random timing hits too rarely.
 //!
-//! Invariant: a moment is found by looking every `TICK` at what seats there are, and nothing else is asked of the machine.
+//! Invariant: such a state is found by polling the nodes' term states every `TICK`, without changing them.
 
 use super::{
     Ms, Storm, TICK,
@@ -9,15 +9,15 @@ use super::{
 };
 use crate::slot::context::lane_of;
 
-/// The longest that a moment is waited for.
+/// The longest wait for the targeted state.
 const MOST: Ms = 8_000;
-/// The lane in which nodes of one shard say that they live.
+/// The lane that carries the heartbeats of a single-shard node.
 const BEATS: u8 = 0;
-/// A replica says every five seconds where it stands.
+/// Longer than the five seconds between the acks of an idle replica.
 const UNHEARD: Ms = 6_000;
 
 impl Storm {
-    /// Another node joins. Once the replica of a slot that moves to it is at that point, the slot's owner is struck.
+    /// Starts a fourth node, and calls `strike` once the replica of a moving slot is in the state that `point` selects.
     pub(super) fn while_copied(&mut self, point: fn(&Copying) -> bool, strike: fn(&mut Storm, &Copying)) {
         self.plan.ends_with = 4;
         self.start(3);
@@ -36,14 +36,14 @@ impl Storm {
         self.pass(16_000);
     }
 
-    /// For a moment longer than a replica waits.
+    /// Pauses the owner for about as long as the replica's failover timeout, or a little longer.
     pub(super) fn pause_briefly(&mut self, copying: &Copying) {
         let lasts = 900 + self.rng.below(900);
         self.pause(copying.owner, lasts);
     }
 
-    /// The replica, which has not heard its owner, lets the witness take over. Then it hears the owner after all, and the witness'
-    /// answer comes later still: what the owner shows until then must not depend on it.
+    /// Makes a replica that its owner has not contacted propose the witness as owner. The owner's messages then arrive
+    /// before the witness's vote. The owner must not commit on the strength of that replica.
     pub(super) fn let_hear_late(&mut self, copying: &Copying) {
         let Some(witness) = copying.witness else { return };
         self.cut(copying.owner, copying.replica, 1_200);
@@ -51,12 +51,12 @@ impl Storm {
         self.cut_way(witness, copying.replica, 1_900);
     }
 
-    /// The witness leaves, and with its vote another follows it. The replica hears nothing of that term: what its owner sends finds
-    /// the lane full. What it says itself is of the term before, and must not count.
+    /// Drains the witness, whose vote creates a term with a new witness. A full lane keeps the replica from learning of
+    /// that term, so its acks are for the previous term and must not count.
     pub(super) fn drain_unheard(&mut self) {
         let [owner, replica, witness] = [OWNER, REPLICA, WITNESS].map(|seat| self.seated(seat));
         let lane = lane_of(self.rooms[0].slot());
-        // Without the beats the replica would take its owner for dead.
+        // Without heartbeats the replica would consider its owner dead.
         if lane == BEATS || !self.some_moment() {
             return;
         }
@@ -69,8 +69,9 @@ impl Storm {
         }
     }
 
-    /// Those who have seats are cut off from the others, who begin a lineage that will stay. The owner finds them first, and what it
-    /// brings is long on its way: until it is there, nobody who follows the owner may go over to where it will be news.
+    /// Partitions the replica set from the other nodes, which start the epoch that will win. The owner reconnects
+    /// first, and its merge is delayed. Until the merge completes, no subscriber may switch to the epoch in which those
+    /// frames will be delivered as new.
     pub(super) fn halve(&mut self) {
         let seats = [OWNER, REPLICA, WITNESS].map(|seat| self.seated(seat));
         let others: Vec<usize> = (0..self.nodes.len()).filter(|at| !seats.contains(at)).collect();

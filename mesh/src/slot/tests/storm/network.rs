@@ -1,8 +1,11 @@
-//! Links between processes: four reliable lanes in order, which break at both ends at different times.
+//! The simulated links between processes. Each has four reliable, ordered lanes, and its two ends notice a failure at
+//! different times.
 //!
-//! Invariants: what one process sends in one lane arrives in order or, behind some frame, not at all; each side is told of a
-//! link and of its end strictly in turn; nothing of an older link arrives through a later one; the rng is asked in the order
-//! of events only, so a seed says it all.
+//! Invariants:
+//! - The frames of a lane arrive in order. After a lost frame, no later one arrives.
+//! - Each side sees link-up and link-down events in strict alternation.
+//! - No frame of an older link arrives through a newer one.
+//! - Random numbers are drawn only in event order, so the seed determines the run.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
@@ -10,21 +13,21 @@ use bytes::Bytes;
 
 use super::Ms;
 
-/// One connection between two nodes; `0` is the lower of them.
+/// One connection between two nodes. Side 0 is the node with the lower index.
 #[derive(Debug)]
 pub(super) struct Link {
     pub(super) id: u64,
-    /// The processes at its ends.
+    /// The generations of the processes at its two ends.
     pub(super) lives: [u64; 2],
-    /// Whether each side was told of it, and of its end.
+    /// The link state that each side was last notified of.
     pub(super) told: [Told; 2],
-    /// When it broke; what a side sends from then on arrives nowhere.
+    /// When the link broke. Frames sent after that are lost.
     pub(super) broke: Option<Ms>,
-    /// Until when what was sent to a side before may still arrive there.
+    /// Per side: until when frames sent before the break may still arrive.
     pub(super) drains: [Ms; 2],
-    /// What is on its way, by sender and lane.
+    /// The frames in flight, by sender and lane.
     pub(super) wires: [[VecDeque<Bytes>; 4]; 2],
-    /// When the last of it arrives.
+    /// The arrival time of the last frame in flight, by sender and lane.
     pub(super) last: [[Ms; 4]; 2],
 }
 
@@ -35,18 +38,18 @@ pub(super) enum Told {
     Down,
 }
 
-/// All links, and who cannot reach whom.
+/// All links and partitions.
 #[derive(Default)]
 pub(super) struct Network {
     links: BTreeMap<(usize, usize), Link>,
-    /// Ways on which nothing arrives, from one node to another, and since when.
+    /// The blocked directions as (from, to), each with the time at which it was blocked.
     pub(super) cuts: BTreeMap<(usize, usize), Ms>,
-    /// Pairs that dial each other already.
+    /// The pairs that have a connection attempt scheduled.
     pub(super) dialling: BTreeSet<(usize, usize)>,
     ids: u64,
 }
 
-/// The pair of two nodes and which side the first is.
+/// The ordered pair of two nodes, and the side of `a` in it.
 pub(super) fn pair(a: usize, b: usize) -> ((usize, usize), usize) {
     if a < b { ((a, b), 0) } else { ((b, a), 1) }
 }
@@ -72,7 +75,7 @@ impl Network {
         self.links.get_mut(&pair).map(|link| (link, side))
     }
 
-    /// The link of that name, seen from `a`.
+    /// The link between two nodes if it has this `id`, and the side of `a`.
     pub(super) fn named(&mut self, a: usize, b: usize, id: u64) -> Option<(&mut Link, usize)> {
         self.link(a, b).filter(|(link, _)| link.id == id)
     }
@@ -85,22 +88,22 @@ impl Network {
         self.links.keys().copied().collect()
     }
 
-    /// Whether `a` was told of a link to `b` and of nothing since.
+    /// Whether `a` considers its link to `b` up.
     pub(super) fn is_up(&mut self, a: usize, b: usize) -> bool {
         self.link(a, b).is_some_and(|(link, side)| link.told[side] == Told::Up)
     }
 
-    /// Whether the node cannot reach somebody.
+    /// Whether the node is affected by any partition.
     pub(super) fn is_cut_off(&self, at: usize) -> bool {
         self.cuts.keys().any(|(a, b)| *a == at || *b == at)
     }
 
-    /// Whether nothing that `from` sends arrives at `to`.
+    /// Whether traffic from `from` to `to` is blocked.
     pub(super) fn is_cut(&self, from: usize, to: usize) -> bool {
         self.cuts.contains_key(&(from, to))
     }
 
-    /// Whether a question and its answer pass between them.
+    /// Whether traffic between two nodes is blocked in either direction.
     pub(super) fn are_apart(&self, a: usize, b: usize) -> bool {
         self.is_cut(a, b) || self.is_cut(b, a)
     }

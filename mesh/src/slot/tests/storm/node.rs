@@ -1,7 +1,9 @@
-//! One simulated node: a process that may be there, its volume, and the driver around its slots.
+//! One simulated node: its process if it is running, its disk, and the driver around its slots.
 //!
-//! Invariants: outputs are performed in the order they are polled; what happens to a process that stands still waits for it
-//! in the order in which it came; what a dead process asked for is answered to nobody.
+//! Invariants:
+//! - Outputs are performed in the order in which they are polled.
+//! - Inputs for a paused process are queued in order of arrival.
+//! - Replies to a dead process are dropped.
 
 use std::{
     collections::{BTreeMap, BTreeSet, VecDeque},
@@ -24,7 +26,7 @@ use crate::{
     wire::message::{LaneMessage, Refusal},
 };
 
-/// What a driver hands to its slots.
+/// An input that the driver passes to its slots.
 #[derive(Clone, Debug)]
 pub(super) enum Input {
     Frame { from: usize, bytes: Bytes },
@@ -43,33 +45,33 @@ pub(super) enum Input {
     History { room: usize, want: Want, ask: Ask },
 }
 
-/// See the module.
+/// A simulated node. Its store survives restarts of its process.
 #[derive(Default)]
 pub(super) struct Node {
-    /// The process, if there is one.
+    /// The state of the running process; `None` while the node is down.
     pub(super) slots: Option<Slots>,
     pub(super) generation: u64,
     pub(super) store: Store,
-    /// It stands still.
+    /// Until when the process is paused.
     pub(super) paused: Option<Ms>,
     waiting: VecDeque<Input>,
-    /// When its next timer is set for.
+    /// When the node's next timer fires.
     alarm: Option<Ms>,
-    /// It knows its cluster and takes clients.
+    /// The node has discovered its cluster and accepts clients.
     pub(super) ready: bool,
     pub(super) draining: Option<Ms>,
     pub(super) handover: Option<HandoverWatch>,
-    /// Its store reports that it does not work.
+    /// The node's store reports that it does not work.
     pub(super) store_failed: bool,
-    /// Frames it wrote in this life and was not told to forget.
+    /// The positions of the frames that this incarnation stored and has not deleted, by slot.
     pub(super) holds: BTreeMap<u16, BTreeSet<(u64, u64)>>,
-    /// So many frames for that peer and lane find the lane full.
+    /// By peer and lane: the number of upcoming frames that find the lane full.
     pub(super) full: BTreeMap<(usize, u8), u32>,
-    /// So far is its clock from the true time.
+    /// The skew of the node's wall clock, in milliseconds.
     pub(super) clock: i64,
-    /// Nothing is judged by its time before this.
+    /// Publishes at this node are exempt from the latency check until this time.
     pub(super) unwell_until: Ms,
-    /// What a clean stop of a node alone left.
+    /// The state that a standalone node saved at its graceful shutdown.
     resume: BTreeMap<u16, Resume>,
 }
 
@@ -124,7 +126,7 @@ impl Storm {
         self.dial_all(at);
     }
 
-    /// The process is gone. `clean` = it said so and closed its volume.
+    /// Stops the process. `clean` means a graceful shutdown that closes the store.
     pub(super) fn stop(&mut self, at: usize, clean: bool, volume_lost: bool) {
         let alone = self.nodes.len() == 1;
         let (now, now_ms) = (self.now, self.wall(at));
@@ -154,7 +156,7 @@ impl Storm {
         self.lose_links(at, clean);
     }
 
-    /// Something happens to a process: now, or when it moves again.
+    /// Passes an input to a process, or queues it while the process is paused.
     pub(super) fn input(&mut self, at: usize, input: Input) {
         let node = &mut self.nodes[at];
         if node.slots.is_none() {
@@ -168,7 +170,7 @@ impl Storm {
         self.perform(at);
     }
 
-    /// A process that stood still moves again: all that came meanwhile comes now, before or after its timers.
+    /// Resumes a paused process. Its queued inputs are handled before or after its timers, at random.
     pub(super) fn wake(&mut self, at: usize) {
         if self.nodes[at].paused.is_none_or(|until| until > self.now) {
             return;
@@ -190,7 +192,7 @@ impl Storm {
         self.detect_anew(at);
     }
 
-    /// The node's timer, if it is due.
+    /// Fires the node's timer, unless it has been rescheduled.
     pub(super) fn alarm(&mut self, at: usize, set: Ms) {
         if self.nodes[at].alarm == Some(set) {
             self.nodes[at].alarm = None;
@@ -257,7 +259,7 @@ impl Storm {
             Input::Frame { from, bytes } => {
                 let from = NodeId(u16::try_from(from).unwrap());
                 if let Err(error) = slots.handle_frame(from, &bytes, now, now_ms) {
-                    self.judge.blame(format!("node {at} cannot read what {from} sent: {error}"));
+                    self.judge.blame(format!("node {at} cannot decode a frame from {from}: {error}"));
                 }
                 if let Ok(LaneMessage::Keep(_, frame)) = LaneMessage::decode(&bytes)
                     && let Some(key) = probe::kept(slots, frame.slot).and_then(|payload| Key::decode(&payload))
@@ -296,7 +298,7 @@ impl Storm {
         }
     }
 
-    /// Performs what the node wants done. A lane that was full is told of at the end of the turn, as the driver does.
+    /// Performs the node's pending effects. Full lanes are reported at the end of the turn, as the real driver does.
     pub(super) fn perform(&mut self, at: usize) {
         loop {
             let mut refused = Vec::new();
@@ -337,7 +339,7 @@ impl Storm {
             }
             Output::Gap { shard, room, stamp } => {
                 self.trace.note(now, at, "gap", &[u64::from(shard), stamp.lineage, stamp.n], || {
-                    format!("{} goes on after {} of {:x}", room.room(), stamp.n, stamp.lineage)
+                    format!("{} continues after {} of {:x}", room.room(), stamp.n, stamp.lineage)
                 });
                 if let Some(room) = self.room(&room) {
                     self.told_of_gap(at, shard, room, stamp);
@@ -413,7 +415,7 @@ impl Storm {
         let node = &mut self.nodes[at];
         let Some(due) = node.slots.as_ref().and_then(Slots::poll_timeout) else { return };
         let due = u64::try_from(due.saturating_duration_since(base).as_millis()).unwrap_or(Ms::MAX);
-        // Times are looked at in steps; never twice at one.
+        // Round up to a clock step, and never fire twice in the same step.
         let due = due.div_ceil(TICK).saturating_mul(TICK).max(now + TICK);
         if node.alarm.is_none_or(|alarm| alarm > due || alarm <= now) {
             node.alarm = Some(due);
@@ -421,7 +423,7 @@ impl Storm {
         }
     }
 
-    /// Gives a frame to a lane; false if the lane is full.
+    /// Queues a frame on a lane. Returns `false` if the lane is full.
     fn send(&mut self, at: usize, to: usize, lane: u8, frame: Bytes) -> bool {
         assert!(lane < LANES, "no such lane");
         let now = self.now;
@@ -450,7 +452,7 @@ impl Storm {
         true
     }
 
-    /// Asks the judge's question of this node.
+    /// Sends the checker's history request to a node, and returns its token.
     pub(super) fn read_room(&mut self, at: usize, room: usize, want: Want) -> u64 {
         self.tokens += 1;
         let ask = Ask { shard: 0, token: self.tokens };

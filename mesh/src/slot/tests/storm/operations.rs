@@ -1,6 +1,7 @@
-//! What an operator does to a cluster with much history and slow stores, each step when the cluster reports that it is safe.
+//! Operator scenarios on a cluster with much history and slow stores. Each step waits until the cluster reports that it
+//! is safe.
 //!
-//! Invariant, checked whenever the cluster becomes safe: all the history from before is durable on two running nodes.
+//! Invariant, checked whenever the cluster becomes safe: all earlier history is durable on two running nodes.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -8,7 +9,7 @@ use super::{Key, Ms, Storm, probe, rest::HEALS_WITHIN};
 
 /// The time that a slow store needs for one frame.
 const FRAME_COST: Ms = 10;
-/// How long slow stores may need until the cluster is at rest.
+/// How long a cluster with slow stores may take to converge.
 const COPIES_WITHIN: Ms = 300_000;
 
 /// The history that must survive, and what the cluster last reported.
@@ -26,7 +27,7 @@ impl Storm {
         serving >= 3 && census.single_copy + census.replica_syncing == 0 && self.is_agreed()
     }
 
-    /// Checks the invariant.
+    /// When the cluster starts to report that it is safe, checks that every archived message is durable on two nodes.
     pub(super) fn look_at_archive(&mut self) {
         if self.archive.keys.is_empty() {
             return;
@@ -66,7 +67,7 @@ impl Storm {
         while !holds(self) {
             self.pass(100).then_some(())?;
             if self.now > since + COPIES_WITHIN {
-                self.judge.blame(format!("stuck: waited in vain until {what}"));
+                self.judge.blame(format!("stuck: timed out waiting until {what}"));
                 return None;
             }
         }

@@ -1,6 +1,5 @@
-//! The one look into the machine: which frames it holds that are on no disk yet, because nobody was shown them there.
-//!
-//! Invariant: nothing here changes anything.
+//! The simulator's read-only access to the internal state of the slots, such as uncommitted frames, which are on no
+//! disk yet.
 
 use super::judge::Place;
 use crate::{
@@ -8,34 +7,34 @@ use crate::{
     wire::triple::{Life, Term, Triple},
 };
 
-/// Whether the frame is in the tail of what this node holds of the slot.
+/// Whether this node holds the frame at that position in an uncommitted tail.
 pub(super) fn is_in_tail(slots: &Slots, slot: u16, place: Place) -> bool {
     tails(slots, slot).flat_map(|book| &book.tail).any(|tailed| (tailed.frame.lineage, tailed.frame.n) == place)
 }
 
-/// The terms that this node leads.
+/// The terms in which this node is the owner, by slot.
 pub(super) fn led(slots: &Slots) -> impl Iterator<Item = (u16, Term)> {
     slots.terms.iter().filter(|(_, seat)| seat.lead().is_some()).map(|(slot, seat)| (*slot, seat.term))
 }
 
-/// A term in a few characters: number, lineage, seats.
+/// A short description of a term: its number, epoch, parent and replica set.
 pub(super) fn in_short(term: &Term) -> String {
     let seats: Vec<String> =
         term.triple.members().map(|life| format!("N{}.{}", life.node.0, life.generation)).collect();
     format!("{} of {:x} after {} ({})", term.id.number, term.id.lineage, term.parent.number, seats.join(" "))
 }
 
-/// A copy that is being made.
+/// The nodes involved in a running backfill.
 pub(super) struct Copying {
     pub(super) owner: usize,
     pub(super) replica: usize,
-    /// As the replica, who is asked for what the owner cannot give any more.
+    /// The witness, which may serve the backfill as the previous replica if the owner fails.
     pub(super) witness: Option<usize>,
-    /// It has heard its owner.
+    /// The owner has contacted the replica.
     pub(super) met: bool,
 }
 
-/// A slot of which this node is the replica and has not everything.
+/// A slot for which this node is a replica with an incomplete copy.
 pub(super) fn copying(slots: &Slots) -> Option<Copying> {
     let at = |life: Life| usize::from(life.node.0);
     slots.terms.iter().map(|(_, seat)| seat).find_map(|seat| match &seat.role {
@@ -47,17 +46,17 @@ pub(super) fn copying(slots: &Slots) -> Option<Copying> {
     })
 }
 
-/// Whether this node brings the frames of a slot that it leads to the owner of another lineage.
+/// Whether this node is merging a slot that it owns into another epoch.
 pub(super) fn brings(slots: &Slots) -> bool {
     slots.terms.iter().map(|(_, seat)| seat).any(|seat| seat.lead().is_some_and(|lead| lead.merge.is_some()))
 }
 
-/// Slots of which this node's disk is not done with though another node leads them.
+/// The number of slots whose stored frames this node is still reconciling with their owner.
 pub(super) fn offered(slots: &Slots) -> usize {
     slots.backfill.offers()
 }
 
-/// Rooms with members here that wait for something which the owner has: it was lost on the way, or is.
+/// The number of rooms with local members whose subscription is not live.
 pub(super) fn incomplete(slots: &Slots) -> usize {
     let waits = |room: &&Followed| !room.shards.is_empty() && !room.is_following();
     let rooms = |slot: &Slot| match slot {
@@ -67,7 +66,7 @@ pub(super) fn incomplete(slots: &Slots) -> usize {
     slots.slots.iter().map(|(_, slot)| slot).map(rooms).sum()
 }
 
-/// Whether this node stamped the frame in its present term, which has a replica.
+/// Whether this node assigned offset `n` in its current term, and that term has a replica.
 pub(super) fn needs_replica(slots: &Slots, slot: u16, n: u64) -> bool {
     let term = slots.terms.get(slot).filter(|seat| seat.lead().is_some()).map(|seat| seat.term);
     let stamped = match slots.slots.get(slot) {
@@ -77,7 +76,7 @@ pub(super) fn needs_replica(slots: &Slots, slot: u16, n: u64) -> bool {
     term.is_some_and(|term| term.triple.replica.is_some() && stamped == Some(term.id))
 }
 
-/// The newest frame that this node keeps for the slot's owner.
+/// The payload of the newest uncommitted frame that this node holds of the slot.
 pub(super) fn kept(slots: &Slots, slot: u16) -> Option<bytes::Bytes> {
     let newest = tails(slots, slot).last()?.tail.back()?;
     Some(newest.frame.payload.clone())

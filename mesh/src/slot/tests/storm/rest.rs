@@ -1,15 +1,15 @@
-//! When everything is well again, and the last judgement over what is left then.
+//! Waits for the cluster to converge after the faults, and runs the final checks.
 //!
-//! Invariant: what is waited for is what `semantics.md` promises at the end of every fault, and no more.
+//! Invariant: convergence requires only what the protocol guarantees once all faults have ended.
 
 use super::{Arc, BTreeMap, BTreeSet, Key, Ms, Place, Slots, Storm, Told, Want, probe};
 use crate::slot::Census;
 
-/// How long the cluster may need until everything is well again, from the end of the last fault.
+/// How long the cluster may take to converge after the last fault has ended.
 pub(super) const HEALS_WITHIN: Ms = 30_000;
 
 impl Storm {
-    /// What is not yet as it should be; empty = the cluster is at rest.
+    /// Describes each way in which the cluster has not converged yet. Empty once it has.
     pub(super) fn unrest(&mut self) -> Vec<String> {
         let mut unrest = Vec::new();
         let up: Vec<usize> = (0..self.nodes.len()).filter(|at| self.nodes[*at].is_up()).collect();
@@ -35,10 +35,10 @@ impl Storm {
         };
         let one = std::env::var("SIM_ONE_COPY").is_ok();
         if census != wanted && !(one && census.owned == slots) {
-            unrest.push(format!("{census:?} and not {wanted:?}"));
+            unrest.push(format!("{census:?}, expected {wanted:?}"));
             for (at, slots) in self.nodes.iter().enumerate().filter_map(|(at, node)| Some((at, node.slots.as_ref()?))) {
                 unrest.extend(
-                    probe::led(slots).map(|(slot, term)| format!("N{at} leads {slot}: {}", probe::in_short(&term))),
+                    probe::led(slots).map(|(slot, term)| format!("N{at} owns {slot}: {}", probe::in_short(&term))),
                 );
             }
         }
@@ -49,11 +49,11 @@ impl Storm {
         }
         for (at, slots) in self.nodes.iter().enumerate().filter_map(|(at, node)| Some((at, node.slots.as_ref()?))) {
             if probe::offered(slots) > 0 {
-                unrest.push(format!("N{at} has a past of slots that others lead"));
+                unrest.push(format!("N{at} has unreconciled frames of slots that other nodes own"));
             }
             match probe::incomplete(slots) {
                 0 => {}
-                rooms => unrest.push(format!("N{at} lacks something of {rooms} rooms")),
+                rooms => unrest.push(format!("N{at} is missing frames of {rooms} rooms")),
             }
         }
         let out = self.members.iter().enumerate().filter(|(_, member)| member.stretch.is_none() && !member.restless);
@@ -61,7 +61,7 @@ impl Storm {
         unrest
     }
 
-    /// All nodes' figures together.
+    /// The sum of the slot counts of all running nodes.
     pub(super) fn census(&self) -> Census {
         let mut sum = Census::default();
         for census in self.nodes.iter().filter_map(|node| node.slots.as_ref()).map(Slots::census) {
@@ -74,7 +74,7 @@ impl Storm {
         sum
     }
 
-    /// Waits until everything is well; how long that took, or blame.
+    /// Waits until the cluster has converged, and returns how long that took. Reports a violation after `most`.
     pub(super) fn come_to_rest(&mut self, most: Ms) -> Option<Ms> {
         let mut since = self.now;
         loop {
@@ -83,7 +83,7 @@ impl Storm {
             }
             let back = (0..self.plan.ends_with).all(|at| self.nodes[at].is_up() && self.nodes[at].draining.is_none());
             if !back {
-                // A node that drains, or is away after it, is the end of a fault still to come.
+                // A node that is draining or has not restarted yet counts as a fault that has not ended.
                 since = self.now;
             }
             let unrest = self.unrest();
@@ -91,13 +91,14 @@ impl Storm {
                 return Some(self.now - since);
             }
             if self.now > since + most {
-                self.judge.blame(format!("stuck: {most} ms after all was mended: {}", unrest.join("; ")));
+                self.judge.blame(format!("stuck: {most} ms after the last fault ended: {}", unrest.join("; ")));
                 return None;
             }
         }
     }
 
-    /// The last judgement: every room's history from every node, and what members saw.
+    /// Runs the final checks on every room's history from every node, and on what the members received. Returns each
+    /// room's epoch.
     pub(super) fn settle(&mut self) -> Vec<u64> {
         self.plan.questions_lost = 0;
         for who in 0..self.members.len() {
@@ -125,7 +126,7 @@ impl Storm {
         let mut finals: BTreeMap<usize, (u64, Vec<(Place, Key)>)> = BTreeMap::new();
         for (room, at, token) in asked {
             let Some(Ok(history)) = self.readings.remove(&(at, token)) else {
-                self.judge.blame(format!("node {at} does not read room {room}"));
+                self.judge.blame(format!("node {at} failed to read room {room}"));
                 continue;
             };
             let frames = history.frames.iter().map(Arc::as_ref);
@@ -135,7 +136,7 @@ impl Storm {
             match finals.get(&room) {
                 Some(first) if *first != is => {
                     let (a, b) = (first.1.len(), is.1.len());
-                    self.judge.blame(format!("node {at} reads another history of room {room}: {a} and {b} frames"));
+                    self.judge.blame(format!("node {at} returns a different history of room {room}: {a} and {b} frames"));
                 }
                 Some(_) => {}
                 None => drop(finals.insert(room, is)),

@@ -1,16 +1,18 @@
-//! The runs: one fault at a time, which must cost nothing, and storms, which may cost a lineage but never a promise.
+//! The simulator's scenarios. A single fault must lose nothing. Overlapping faults may end an epoch, but must violate
+//! no guarantee.
 //!
-//! Every run is played from seeds; a seed that fails prints the trace's last lines and the command that plays it again.
+//! Each scenario runs with several seeds. A failing seed prints the end of its trace and the command that replays it.
 
 use super::*;
 use faults::Fault;
 
-/// What one fault of one node of three may cost: nothing.
+/// The guarantees for one fault on one of three nodes: no loss and no change of epoch.
 const STRICT: Rules = Rules { strict: true, loses: None, pause: Some(3_000) };
-/// A lineage may end, what was acked is lost only with all who held it.
+/// The guarantees for multiple faults: an epoch may end, and an acked message may be lost only with all nodes that held
+/// it.
 const LENIENT: Rules = Rules { strict: false, loses: None, pause: None };
 
-/// Three nodes, everybody talks, nothing goes wrong.
+/// The base plan: three nodes with publishers and members, and no faults.
 const QUIET: Plan = Plan {
     nodes: 3,
     begins_with: 3,
@@ -30,7 +32,7 @@ const QUIET: Plan = Plan {
     rules: STRICT,
 };
 
-/// A run by name: its plan, and what happens in it once the cluster is at rest.
+/// A named scenario: its plan, and the script that runs once the cluster has converged.
 struct Run {
     name: &'static str,
     plan: fn(&mut SplitMix) -> Plan,
@@ -41,7 +43,7 @@ pub(super) const OWNER: usize = 0;
 pub(super) const REPLICA: usize = 1;
 pub(super) const WITNESS: usize = 2;
 
-/// All runs.
+/// All scenarios.
 const RUNS: &[Run] = &[
     Run { name: "quiet", plan: |_| QUIET, script: |storm| _ = storm.pass(10_000) },
     Run { name: "kill-owner", plan: |_| QUIET, script: |storm| storm.kill(OWNER) },
@@ -124,7 +126,7 @@ const RUNS: &[Run] = &[
     Run { name: "storm", plan: storm, script: Storm::rage },
 ];
 
-/// The side without two votes serves on under a lineage of its own: that may cost the epoch, but no message.
+/// A partition. The minority side continues in its own epoch, which may change the epoch but must lose no message.
 fn cut() -> Plan {
     Plan { rules: Rules { pause: Some(3_000), ..LENIENT }, ..QUIET }
 }
@@ -133,26 +135,28 @@ fn drained() -> Plan {
     Plan { rules: Rules { pause: Some(1_000), ..STRICT }, ..QUIET }
 }
 
-/// Now and then something is on its way for as long as silence may last without a consequence, so all behind it is, too.
+/// A maximum delay close to the longest silence that triggers no failover. A delayed frame also delays the rest of its
+/// lane.
 const SLOW: Ms = 400;
 
-/// What takes a round trip takes long, and much is on its way.
+/// Slow round trips with many frames in flight.
 fn slow() -> Plan {
     Plan { delay: SLOW, every: 60, members: 12, rules: Rules { pause: None, ..STRICT }, ..QUIET }
 }
 
-/// Much is on its way. Nodes that are slow show several frames at once, and a lane may be full for the first of them only.
+/// Full lanes with many frames in flight. A slow node commits several frames at once, and the lane may be full for only
+/// the first.
 fn full_lanes() -> Plan {
     let (faults, calm, storm_until) = (&[Fault::Full, Fault::Full, Fault::Slow], 150, 18_000);
     Plan { rooms: 1, publishers: 8, faults, calm, storm_until, rules: LENIENT, ..slow() }
 }
 
-/// A lane takes nothing for six seconds; what waits for it must not wait much longer.
+/// A lane is full for six seconds, and publishes must not wait much longer than that.
 fn unheard() -> Plan {
     Plan { nodes: 4, begins_with: 4, ends_with: 4, rules: Rules { pause: Some(9_000), ..LENIENT }, ..QUIET }
 }
 
-/// Three nodes on each side of a cut: both halves have all seats.
+/// Three nodes on each side of a partition, so that both sides can form a full replica set.
 fn halves() -> Plan {
     Plan { nodes: 6, begins_with: 6, ends_with: 6, members: 12, rules: LENIENT, ..QUIET }
 }
@@ -180,34 +184,34 @@ fn moving() -> Plan {
     Plan { nodes: 4, rooms: 12, slots: 8, ..several() }
 }
 
-/// All are killed: what was acked in the last moment before may be on no disk yet.
+/// All nodes are killed. Messages acked just before may not be on any disk yet.
 fn black_out() -> Plan {
     Plan { rules: Rules { loses: Some(250), ..LENIENT }, ..QUIET }
 }
 
-/// Two nodes tell a crash from a cut by guessing (`semantics.md` 1).
+/// Two nodes, which cannot distinguish a crash from a partition.
 fn two() -> Plan {
     Plan { nodes: 2, begins_with: 2, ends_with: 2, rules: LENIENT, ..QUIET }
 }
 
-/// One node loses what was acked in the last 250 ms before it was killed.
+/// A single node, which may lose the messages acked in the last 250 ms before a crash.
 fn one() -> Plan {
     let rules = Rules { loses: Some(250), ..LENIENT };
     Plan { nodes: 1, begins_with: 1, ends_with: 1, rules, ..QUIET }
 }
 
-/// Nobody dies and no volume is lost, but links break, nodes stand still and lanes are full all the time.
+/// No crashes or lost disks, but frequent broken links, pauses and full lanes.
 fn jumpy(rng: &mut SplitMix) -> Plan {
     use Fault::{Break, Full, Pause, Slow};
     Plan { faults: &[Break, Break, Full, Slow, Pause], calm: 900, volumes_lost: false, ..storm(rng) }
 }
 
-/// With volatile messages among the others.
+/// The `jumpy` plan with volatile messages added.
 fn chatter(rng: &mut SplitMix) -> Plan {
     Plan { chatter: 50, ..jumpy(rng) }
 }
 
-/// Everything at random.
+/// A random cluster and workload, with all kinds of faults.
 fn storm(rng: &mut SplitMix) -> Plan {
     let mut some = |least: u64, most: u64| usize::try_from(least + rng.below(most - least + 1)).unwrap();
     let nodes = some(2, 5).max(3).min(some(3, 5));
@@ -235,7 +239,7 @@ fn storm(rng: &mut SplitMix) -> Plan {
 }
 
 impl Storm {
-    /// The node with that seat of the first slot, in a cluster at rest.
+    /// The node that has this role in the first slot of a converged cluster.
     pub(super) fn seated(&self, seat: usize) -> usize {
         let up: Vec<crate::NodeId> = (0..self.nodes.len())
             .filter(|at| self.nodes[*at].is_up())
@@ -244,7 +248,7 @@ impl Storm {
         usize::from(detector::table(&up).triple(self.rooms[0].slot())[seat].unwrap().0)
     }
 
-    /// Waits for some moment of the burst.
+    /// Runs the workload for a random time of up to two seconds.
     pub(super) fn some_moment(&mut self) -> bool {
         let wait = self.rng.below(2_000);
         self.pass(wait)
@@ -279,7 +283,7 @@ impl Storm {
         }
     }
 
-    /// Two cannot reach each other, the third reaches both.
+    /// Partitions two nodes from each other, while the third reaches both.
     fn cut_link(&mut self, seat: usize, other: usize) {
         if self.some_moment() {
             let lasts = 500 + self.rng.below(9_000);
@@ -307,7 +311,7 @@ impl Storm {
         }
     }
 
-    /// Each dies in its turn, when the one before it is well again.
+    /// Kills each node in turn, after the cluster has recovered from the previous crash.
     fn kill_each(&mut self) {
         for at in 0..self.nodes.len() {
             let (away, volume) = (200 + self.rng.below(5_000), self.rng.below(2) == 0);
@@ -318,7 +322,7 @@ impl Storm {
         }
     }
 
-    /// 3 → 5 → 2.
+    /// Scales the cluster from three nodes to five, and then down to two.
     fn scale(&mut self) {
         self.plan.ends_with = 5;
         self.start(3);
@@ -340,11 +344,11 @@ impl Storm {
         }
     }
 
-    /// A node joins, and something happens to one of the four while slots move to it.
+    /// Starts a fourth node, and injects a fault into a random node while slots move.
     fn while_moving(&mut self, happens: fn(&mut Storm, usize)) {
         self.plan.ends_with = 4;
         self.start(3);
-        // The others take it in between 1 and 3 s later.
+        // The other nodes add it to their views 1 to 3 s later.
         let wait = 800 + self.rng.below(3_000);
         if self.pass(wait) {
             let at = usize::try_from(self.rng.below(4)).unwrap();
@@ -364,7 +368,8 @@ impl Storm {
         self.pause(at, lasts);
     }
 
-    /// One dies, and much later the others at once. All come back with their disks; who has the most may not be the one that begins.
+    /// Kills one node, and much later the others at once. All restart with their disks, and the first to start may not
+    /// have the longest log.
     fn black_out(&mut self) {
         let first = usize::try_from(self.rng.below(self.nodes.len() as u64)).unwrap();
         self.crash(first, Ms::MAX, false);
@@ -407,7 +412,7 @@ impl Storm {
         self.pass(rest);
     }
 
-    /// The lineage of each room, as far as its members know; 0 = nobody does.
+    /// Each room's epoch as its members know it; 0 for a room without members.
     fn lineages(&self) -> Vec<u64> {
         let of = |room| self.members.iter().find(|member| member.room == room && member.stretch.is_some());
         (0..self.rooms.len())
@@ -416,7 +421,7 @@ impl Storm {
     }
 }
 
-/// How a run ended.
+/// The result of one run.
 struct Outcome {
     hash: u64,
     broken: Vec<String>,
@@ -431,7 +436,7 @@ fn play(run: &Run, seed: u64, written: bool) -> Outcome {
     act(&mut storm, run);
     let more = [
         ("terms", storm.terms.len() as u64),
-        ("lost with all who held it", storm.judge.lost as u64),
+        ("lost with all holders", storm.judge.lost as u64),
         ("longest wait, ms", storm.judge.longest_wait(0)),
     ];
     Outcome {
@@ -443,7 +448,7 @@ fn play(run: &Run, seed: u64, written: bool) -> Outcome {
     }
 }
 
-/// Warm-up, faults, heal, judgement.
+/// Runs a scenario: warm-up, faults, recovery and the final checks.
 fn act(storm: &mut Storm, run: &Run) -> Option<()> {
     let Rules { strict, pause, loses: _ } = storm.plan.rules;
     storm.pass(6_000).then_some(())?;
@@ -461,7 +466,7 @@ fn act(storm: &mut Storm, run: &Run) -> Option<()> {
     storm.pass(1_000).then_some(())?;
     (storm.plan.chatter == 0 || storm.everybody_hears()).then_some(())?;
     let finals = storm.settle();
-    // Rooms without members are judged by what their publishers were told.
+    // For a room without members, take the epoch from its publishers' acks.
     let acked_in = |room: usize| {
         storm
             .judge
@@ -483,12 +488,13 @@ fn act(storm: &mut Storm, run: &Run) -> Option<()> {
     }
     let longest = storm.judge.longest_wait(from);
     if pause.is_some_and(|most| longest > most) {
-        storm.judge.blame(format!("pause: somebody at a node that was well waited {longest} ms"));
+        storm.judge.blame(format!("latency: a publisher on a healthy node waited {longest} ms"));
     }
     Some(())
 }
 
-/// Plays seeds of a run; the first that fails ends it, with all that is needed to find out why.
+/// Runs a scenario with each seed, and returns the summed counters. Panics at the first failing seed, with its trace
+/// and the command that replays it.
 fn check(name: &str, seeds: std::ops::Range<u64>) -> BTreeMap<&'static str, u64> {
     let run = RUNS.iter().find(|run| run.name == name).unwrap();
     let mut sums: BTreeMap<&'static str, u64> = BTreeMap::new();
@@ -515,10 +521,10 @@ fn check(name: &str, seeds: std::ops::Range<u64>) -> BTreeMap<&'static str, u64>
     sums
 }
 
-/// The same seeds in every build.
+/// Fixed seeds, so that every build runs the same simulations.
 const SEEDS: std::ops::Range<u64> = 1..11;
 
-/// Whether a run says the same each time; `of` is one half of them, so that neither takes long.
+/// Asserts that scenarios are deterministic. `of` selects one half of them, to keep each test short.
 fn plays_alike(of: usize) {
     for run in RUNS.iter().skip(of).step_by(2) {
         assert_eq!(play(run, 1, false).hash, play(run, 1, true).hash, "{}", run.name);
@@ -678,9 +684,9 @@ fn storms_of_several_faults_at_a_time_break_no_promise() {
     assert!(sums["acked"] > 1_000 && sums["pauses"] > 5 && sums["terms"] > 20, "{sums:?}");
 }
 
-/// For `cargo xtask sim slot`.
+/// The entry point of `cargo xtask sim slot`.
 #[test]
-#[ignore = "plays the seeds that its caller names"]
+#[ignore = "runs the seeds that `cargo xtask sim slot` passes in"]
 fn explore() {
     let number = |name: &str| std::env::var(name).ok().and_then(|value| value.parse::<u64>().ok());
     let (first, seeds) = (number("SIM_FIRST").unwrap_or(1), number("SIM_SEEDS").unwrap_or(20));

@@ -1,6 +1,7 @@
-//! One node's volume: a write is readable at once, and durable after the group commit and after all writes before it.
+//! A node's simulated disk. A write is readable at once, and durable after the group commit and after all earlier
+//! writes.
 //!
-//! Invariant: a crash leaves what was durable and nothing else; a lost volume leaves nothing.
+//! Invariant: a crash leaves exactly the durable writes, and a lost volume leaves nothing.
 
 use std::{
     collections::{BTreeMap, VecDeque},
@@ -16,13 +17,13 @@ use crate::{
     wire::message::Frame,
 };
 
-/// Group commit.
+/// The delay of the group commit.
 const COMMIT: Ms = 50;
-/// Frames of one page of a scan.
+/// The number of frames per page of a scan.
 const PAGE: usize = 64;
 /// Queued writes at which replicas must stop acknowledging. The driver refuses publishes from half of it on.
 pub(super) const QUEUE_LIMIT: usize = 1_024;
-/// Queued writes that no node may ever have: the limit, and what is on its way when it is reached.
+/// The most queued writes that a node may ever have: the limit, plus the frames in flight when it is reached.
 pub(super) const QUEUE_MAX: usize = QUEUE_LIMIT * 3 / 2;
 
 #[derive(Clone, Default)]
@@ -57,14 +58,14 @@ impl Content {
 /// The volume and the queue in front of it.
 #[derive(Default)]
 pub(super) struct Store {
-    /// What reads see.
+    /// The content that reads see.
     now: Content,
-    /// What a crash leaves.
+    /// The content that survives a crash.
     durable: Content,
-    /// Each with the earliest time at which it is durable.
+    /// Writes that are not durable yet, each with the earliest time at which it can be.
     waiting: VecDeque<(Ms, Write)>,
     accepted: u64,
-    /// Nothing becomes durable before that, and reading takes long.
+    /// Until this time no write becomes durable, and reads are slow.
     slow_until: Ms,
     /// The time that writing one frame takes.
     pub(super) frame_cost: Ms,
@@ -102,7 +103,7 @@ impl Store {
         now < self.slow_until
     }
 
-    /// Makes durable what is due.
+    /// Makes the writes durable whose time has come.
     pub(super) fn commit(&mut self, now: Ms) {
         while !self.is_slow(now) && self.waiting.front().is_some_and(|(due, _)| *due <= now) {
             if let Some((_, write)) = self.waiting.pop_front() {
@@ -111,7 +112,7 @@ impl Store {
         }
     }
 
-    /// The process is killed, and with `all` its volume is gone too.
+    /// Simulates a crash: drops the writes that are not durable, and with `all` the whole volume.
     pub(super) fn crash(&mut self, all: bool, now: Ms) {
         self.commit(now);
         if all {
@@ -121,7 +122,7 @@ impl Store {
         self.now = self.durable.clone();
     }
 
-    /// A graceful shutdown.
+    /// Flushes the queued writes, as a graceful shutdown does.
     pub(super) fn close(&mut self) {
         self.commit(Ms::MAX);
     }
@@ -131,7 +132,7 @@ impl Store {
         self.now.heads.clone()
     }
 
-    /// What a starting process finds.
+    /// The stored slots that a starting process finds. Saved state is returned only once.
     pub(super) fn open(&mut self) -> BTreeMap<u16, StoredSlot> {
         let mut stored: BTreeMap<u16, StoredSlot> = BTreeMap::new();
         for (slot, frames) in &self.now.frames {

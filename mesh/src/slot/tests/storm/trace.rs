@@ -1,6 +1,6 @@
-//! What happened, as one number and, where somebody wants to read it, as lines.
+//! The trace of a run: always a hash, and optionally readable lines.
 //!
-//! Invariant: equal runs give equal numbers; every output of every node and every fault is in it.
+//! Invariant: equal runs have equal hashes. The hash covers every output of every node and every fault.
 
 use std::{collections::VecDeque, hash::Hasher};
 
@@ -8,13 +8,13 @@ use xxhash_rust::xxh3::Xxh3;
 
 use super::Ms;
 
-/// Lines kept for who has to find out what went wrong; `SIM_LINES` asks for more.
+/// The number of trace lines kept for debugging. `SIM_LINES` overrides it.
 const LINES: usize = 400;
 
-/// See the module.
+/// A running hash of a run's events, and optionally the most recent events as text.
 pub(super) struct Trace {
     hash: Xxh3,
-    /// The last lines; `None` = nobody reads them.
+    /// The most recent lines; `None` if only the hash is needed.
     lines: Option<VecDeque<String>>,
     most: usize,
 }
@@ -25,7 +25,7 @@ impl Trace {
         Trace { hash: Xxh3::new(), lines: written.then(VecDeque::new), most: most.unwrap_or(LINES) }
     }
 
-    /// Something happened at a node. The words are only put together where they are read.
+    /// Records an event at a node. `words` is called only if lines are kept.
     pub(super) fn note(&mut self, now: Ms, node: usize, what: &str, numbers: &[u64], words: impl FnOnce() -> String) {
         self.hash.write_u64(now);
         self.hash.write_usize(node);
@@ -41,7 +41,7 @@ impl Trace {
         }
     }
 
-    /// Bytes that somebody sent.
+    /// Adds sent bytes to the hash.
     pub(super) fn bytes(&mut self, bytes: &[u8]) {
         self.hash.write(bytes);
     }
