@@ -9,6 +9,22 @@
 //!
 //! An epoch (`lineage` in the code) is an unbroken chain of terms. Offsets are comparable only within one epoch.
 //!
+//! [`Slots`] coordinates components that own their state and never call back into it. The modules, by job:
+//!
+//! | Module | Job |
+//! |---|---|
+//! | `dispatch`, `tick` | Entry points: views, links, peer messages, store replies and timers |
+//! | `pubsub` | Publishing (start at `pubsub::publish`), and subscriptions at other nodes |
+//! | `read` | Joins and history |
+//! | `replication` | Owner to replica: new frames, and the backfill of old ones |
+//! | `election` | Terms, votes, failover and planned moves |
+//! | `partition` | Starting an epoch without a quorum, and merging two epochs |
+//! | `cold_start` | Saving slots at shutdown, and reopening them after the whole cluster has stopped |
+//! | `presence` | Member lists |
+//! | `status` | Counts for operators and for a drain |
+//! | `context` | Shared services: time, failure detection, the output queue, backpressure and the store |
+//! | `log` | The data of one slot |
+//!
 //! Invariants:
 //! - Outputs are performed in the order in which they are polled. A shard that receives `Answer::Joined` is a member
 //!   from exactly that point, so history and live frames meet without a gap or a duplicate.
@@ -49,7 +65,7 @@ use presence::Presence;
 pub(crate) use presence::assert_one_form;
 pub use presence::{Change, Member, Roster};
 pub use pubsub::News;
-use pubsub::{Follower, Occupancy, OpenSlots, Slot, count_from, say_leases};
+use pubsub::{Follower, Occupancy, OpenSlots, Slot, count_from, send_lease_updates};
 use read::Reads;
 #[cfg(fuzzing)]
 pub(crate) use replication::assert_one_page;
@@ -98,10 +114,10 @@ impl Slots {
         }
     }
 
-    /// Attaches a durable store; call it before any other input. `stored` lists this shard's slots, and is `None` if the store
-    /// cannot be read yet.
+    /// Attaches a durable store; call it before any other input. `stored` lists this shard's slots, and is `None` if
+    /// the store cannot be read yet.
     ///
-    /// The driver must then use [`Slots::poll_effect`], and its store must answer [`Output::Scan`](super::Output::Scan) in
+    /// The driver must then use [`Slots::poll_effect`], and its store must answer [`Output::Scan`] in
     /// order of offsets, with the offset as its cursor.
     pub fn restore(&mut self, stored: Option<&BTreeMap<u16, StoredSlot>>) {
         self.cold_start.restore(stored, &mut self.cx);
@@ -125,8 +141,8 @@ impl Slots {
         self.cx.stores.set_admission(takes);
     }
 
-    /// Reports the bytes that wait to become durable. The store must accept every append: backfill slows down as `queued`
-    /// grows, and at `limit` replicas stop acknowledging, which stops their owners.
+    /// Reports the bytes that wait to become durable. The store must accept every append: backfill slows down as
+    /// `queued` grows, and at `limit` replicas stop acknowledging, which stops their owners.
     pub fn set_store_queue(&mut self, queued: usize, limit: usize) {
         self.cx.stores.set_queue(queued, limit);
     }
@@ -174,25 +190,26 @@ impl Slots {
             }
         }
         for number in self.cx.outputs.take_due(Due::Leases) {
-            let Some(book) = self.slots.book_mut(number) else { continue };
+            let Some(book) = self.slots.log_mut(number) else { continue };
             self.occupancy.compare(number, book);
-            say_leases(book, &mut self.cx);
+            send_lease_updates(book, &mut self.cx);
         }
     }
 
-    /// The state of each slot that a cluster node stores at a graceful shutdown, for [`StoredSlot::saved`]. All effects must have
-    /// been performed, and the slots must get no further input.
+    /// The state of each slot that a cluster node stores at a graceful shutdown, for [`StoredSlot::saved`]. All effects
+    /// must have been performed, and the slots must get no further input.
     pub fn save(&self, now_ms: u64) -> BTreeMap<u16, Bytes> {
         self.cold_start.save(&self.terms, &self.slots, now_ms, &self.cx)
     }
 
-    /// What a node without a mesh saves of each slot at a graceful shutdown; slots that were never opened keep their state. A
-    /// cluster node uses [`Slots::save`].
+    /// What a node without a mesh saves of each slot at a graceful shutdown; slots that were never opened keep their
+    /// state. A cluster node uses [`Slots::save`].
     pub fn to_resume(&self) -> BTreeMap<u16, Resume> {
         self.cold_start.to_resume(&self.slots)
     }
 
-    /// Opens the slot at its first use. A node without a mesh owns it; any other subscribes to it, or becomes its first owner.
+    /// Opens the slot at its first use. A node without a mesh owns it; any other subscribes to it, or becomes its first
+    /// owner.
     fn open(&mut self, number: u16) {
         if self.slots.get(number).is_some() {
             return;

@@ -155,8 +155,8 @@ pub enum Output {
         /// The encoded request.
         request: Bytes,
     },
-    /// Read one page of the slot's frames from the store. Pass the result to `handle_scanned`. After [`Slots::restore`]
-    /// the frames must be in offset order, and the cursor must be the offset.
+    /// Read one page of the slot's frames from the store. Pass the result to `handle_scanned`. After
+    /// [`Slots::restore`](super::Slots::restore) the frames must be in offset order, and the cursor must be the offset.
     Scan {
         /// The id of this scan.
         scan: u64,
@@ -192,7 +192,8 @@ pub enum Effect {
         /// A few opaque bytes.
         marker: Bytes,
     },
-    /// Call [`Slots::handle_confirmed`](super::Slots::handle_confirmed) when all earlier writes are durable, or have failed.
+    /// Call [`Slots::handle_confirmed`](super::Slots::handle_confirmed) when all earlier writes are durable, or have
+    /// failed.
     Confirm {
         /// The slot that waits for the confirmation.
         slot: u16,

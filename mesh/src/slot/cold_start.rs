@@ -28,7 +28,7 @@ mod dormant;
 mod saved;
 
 use dormant::Dormant;
-use saved::{Saved, decode_saved, save_seat};
+use saved::{Saved, decode_saved, save_term_state};
 
 /// Ticks between two advertisements of an unchanged holding.
 const ADVERTISE_TICKS: u32 = 20;
@@ -45,7 +45,8 @@ pub struct StoredSlot {
     pub last: u64,
     /// The value of its last [`Effect::Mark`](super::Effect::Mark).
     pub marker: Option<Bytes>,
-    /// What [`Slots::save`] returned for it, if the previous process closed the store cleanly. The store must hand this out once.
+    /// What [`Slots::save`](super::Slots::save) returned for it, if the previous process closed the store cleanly. The
+    /// store must hand this out once.
     pub saved: Option<Bytes>,
 }
 
@@ -64,9 +65,9 @@ pub(crate) struct ColdStart {
 /// How this node becomes the owner of an ownerless slot.
 #[derive(Debug)]
 pub(crate) enum Opening {
-    /// It continues the saved lineage in this term, with the saved log.
+    /// It continues the saved epoch in this term, with the saved log.
     Resume(Term, Box<Book>),
-    /// It starts a new lineage.
+    /// It starts a new epoch.
     NewLineage,
 }
 
@@ -96,7 +97,7 @@ impl ColdStart {
     pub(super) fn save(&self, terms: &Terms, slots: &OpenSlots, now_ms: u64, cx: &Context) -> BTreeMap<u16, Bytes> {
         let current = terms
             .iter()
-            .map(|(number, seat)| (*number, save_seat(seat, slots.book(*number), now_ms, cx.me()).encode()));
+            .map(|(number, seat)| (*number, save_term_state(seat, slots.log(*number), now_ms, cx.me()).encode()));
         // State of an earlier process remains valid until this one enters a later term.
         current.chain(self.saved.iter().map(|(number, saved)| (*number, saved.encode()))).collect()
     }
@@ -118,8 +119,8 @@ impl ColdStart {
         let book = match self.resume.remove(&number) {
             Some(resume) => Book::resume(resume, cx.config.started_ms),
             None => {
-                let id = TermId { number: 1, lineage: terms.mint_lineage() };
-                cx.disk.blank(number, id)
+                let id = TermId { number: 1, lineage: terms.new_lineage_id() };
+                cx.disk.empty_log(number, id)
             }
         };
         cx.disk.mark(number, book.term.lineage, None, &mut cx.outputs);
@@ -192,7 +193,7 @@ impl ColdStart {
     }
 
     /// Advertises a dormant slot to `peers` if that is due, and returns whether this node should open it now.
-    pub(super) fn tend(&mut self, number: u16, peers: &[NodeId], terms: &Terms, cx: &mut Context) -> bool {
+    pub(super) fn tick_slot(&mut self, number: u16, peers: &[NodeId], terms: &Terms, cx: &mut Context) -> bool {
         if !terms.is_ownerless(number, cx) {
             self.dormant.remove(number);
             return false;
@@ -224,7 +225,7 @@ impl ColdStart {
         let terms = self.dormant.last_term(number).into_iter().chain(terms.term(number));
         let Triple { owner, replica, .. } = terms.max_by_key(|term| term.id.number)?.triple;
         let mut holders = std::iter::once(owner).chain(replica);
-        Some(holders.all(|life| life.node == cx.config.node || cx.liveness.has_told(life.node)))
+        Some(holders.all(|life| life.node == cx.config.node || cx.liveness.has_sent_terms(life.node)))
     }
 
     /// Decides how to open an ownerless slot; `None` while other nodes may still bring better evidence.
@@ -240,16 +241,16 @@ impl ColdStart {
             return None;
         }
         if let Some(proof) = self.dormant.proof(number).filter(|proof| proof.node == cx.config.node)
-            && let Some(book) = self.take_saved_book(number, now, now_ms, cx)
+            && let Some(book) = self.take_saved_log(number, now, now_ms, cx)
         {
             let known = terms.get(number).map_or(0, |seat| seat.term.id.number);
             let id = TermId { number: proof.highest.max(known) + 1, ..proof.term.id };
-            let term = Term { id, parent: proof.term.id, triple: self.seats_for(number, now, cx) };
+            let term = Term { id, parent: proof.term.id, triple: self.initial_replica_set(number, now, cx) };
             self.dormant.remove(number);
             return Some(Opening::Resume(term, Box::new(book)));
         }
-        // During a cold start even a slot that no node has advertised may have history on one that is still starting. Nodes with
-        // empty disks start first, and know only from their seeds that others are missing.
+        // During a cold start even a slot that no node has advertised may have history on one that is still starting.
+        // Nodes with empty disks start first, and know only from their seeds that others are missing.
         let misses_peers = terms.is_empty() && cx.liveness.linked().len() < self.expected_peers;
         let is_cold = cx.liveness.is_starting() && (misses_peers || !self.dormant.is_empty());
         let may_start =
@@ -257,14 +258,14 @@ impl ColdStart {
         may_start.then_some(Opening::NewLineage)
     }
 
-    /// This node starts a new lineage, so the slot is no longer dormant. Returns its saved log, if that is usable.
+    /// This node starts a new epoch, so the slot is no longer dormant. Returns its saved log, if that is usable.
     pub(super) fn claim(&mut self, number: u16, now: Instant, now_ms: u64, cx: &Context) -> Option<Book> {
         self.dormant.remove(number);
-        self.take_saved_book(number, now, now_ms, cx)
+        self.take_saved_log(number, now, now_ms, cx)
     }
 
     /// Removes the saved state of a slot and returns its log.
-    fn take_saved_book(&mut self, number: u16, now: Instant, now_ms: u64, cx: &Context) -> Option<Book> {
+    fn take_saved_log(&mut self, number: u16, now: Instant, now_ms: u64, cx: &Context) -> Option<Book> {
         let saved = self.saved.remove(&number)?;
         let intact = cx.disk.complete_log(number) == Some(saved.stopped.term.id.lineage);
         saved.book(&cx.config.limits, now, now_ms).filter(|_| intact)
@@ -272,7 +273,7 @@ impl ColdStart {
 
     /// The replica set for a slot that this node opens. The replica is a node with a working store, preferably the one
     /// that already holds the most of the slot.
-    pub(super) fn seats_for(&self, number: u16, now: Instant, cx: &Context) -> Triple {
+    pub(super) fn initial_replica_set(&self, number: u16, now: Instant, cx: &Context) -> Triple {
         let mut others = cx.liveness.candidates(number, now);
         others.sort_by_key(|life| {
             (cx.stores.peer_has_failed(life.node), Reverse(self.dormant.last_on(number, life.node)))

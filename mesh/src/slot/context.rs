@@ -1,7 +1,7 @@
 //! The services that every part of the protocol uses: time, failure detection, output, flow control and the store.
 //!
-//! [`Context`] holds one of each, and the other components take it as their last argument. It holds no term, log or subscription
-//! of any slot, and calls none of those components.
+//! [`Context`] holds one of each, and the other components take it as their last argument. It holds no term, log or
+//! subscription of any slot, and calls none of those components.
 
 use std::time::Instant;
 
@@ -40,7 +40,7 @@ use stores::Stores;
 use timers::Timers;
 pub(crate) use timers::{RETRY, Sweep};
 
-/// The surroundings of one shard's slots. Each part guards its own state.
+/// The shared services of one shard. Each guards its own state.
 #[derive(Debug)]
 pub(crate) struct Context {
     pub(crate) config: Config,
@@ -85,33 +85,33 @@ impl Context {
     }
 
     /// Sends a message about the slot's term, if the link leads to exactly that incarnation.
-    pub(super) fn say(&mut self, number: u16, to: Life, say: Say) {
+    pub(super) fn send_term_message(&mut self, number: u16, to: Life, say: Say) {
         if self.liveness.reaches(to) {
-            self.say_to(number, to.node, say);
+            self.send_term_message_to_node(number, to.node, say);
         }
     }
 
     /// Sends a message about the slot's term to any incarnation of a node.
-    pub(super) fn say_to(&mut self, number: u16, to: NodeId, say: Say) {
+    pub(super) fn send_term_message_to_node(&mut self, number: u16, to: NodeId, say: Say) {
         self.send(to, number, Control::Slot { slot: number, say }.encode());
     }
 
     /// Sends a volatile frame, which a full lane may drop. Without a link it is counted as undeliverable.
-    pub(super) fn toss(&mut self, to: Option<NodeId>, slot: u16, frame: &Bytes) {
+    pub(super) fn send_best_effort(&mut self, to: Option<NodeId>, slot: u16, frame: &Bytes) {
         match to.filter(|to| self.liveness.is_linked(*to)) {
             Some(to) => self.outputs.push_back(Output::Toss { to, lane: lane_of(slot), frame: frame.clone() }),
-            None => self.stats.unreached += 1,
+            None => self.stats.undeliverable += 1,
         }
     }
 
     /// Encodes a volatile frame once and sends it to each of `nodes`.
-    pub(super) fn toss_to(&mut self, nodes: &[NodeId], frame: &Frame) {
+    pub(super) fn multicast_best_effort(&mut self, nodes: &[NodeId], frame: &Frame) {
         if nodes.is_empty() {
             return;
         }
         let bytes = frame.encode();
         for node in nodes {
-            self.toss(Some(*node), frame.slot, &bytes);
+            self.send_best_effort(Some(*node), frame.slot, &bytes);
         }
     }
 
@@ -126,8 +126,8 @@ impl Context {
                 self.send(node, u16::from(self.config.shard), Control::Beat.encode());
             }
         }
-        self.outputs.tell_gaps();
-        self.liveness.look_settled(now);
+        self.outputs.flush_gaps();
+        self.liveness.update_settled(now);
         self.send_notices();
         true
     }

@@ -1,4 +1,5 @@
-//! Routes what the driver reports to the component that handles it: views, links, messages from peers, and replies of the store.
+//! Routes what the driver reports to the component that handles it: views, links, messages from peers, and replies of
+//! the store.
 //!
 //! Invariants: a message that cannot be decoded changes nothing; a peer's subscriptions last as long as its link.
 
@@ -32,7 +33,7 @@ impl Slots {
         self.cx.timers.start_ticking(now);
         self.cx.liveness.note_view(view, now);
         self.presence.handle_table(&view.table, now);
-        let numbers: Vec<u16> = self.slots.followers().map(|(number, _)| number).collect();
+        let numbers: Vec<u16> = self.slots.subscribers().map(|(number, _)| number).collect();
         for number in numbers {
             self.reassign(number, now);
         }
@@ -43,9 +44,9 @@ impl Slots {
     pub fn handle_link_up(&mut self, node: NodeId, generation: u64, now: Instant, now_ms: u64) {
         self.cx.liveness.link_up(node, generation, now);
         self.tell_terms(node);
-        for number in self.slots.books().map(|(number, _)| number).collect::<Vec<_>>() {
+        for number in self.slots.logs().map(|(number, _)| number).collect::<Vec<_>>() {
             if let Some(mut owner) = self.owner(number) {
-                owner.go_on_with(node);
+                owner.resume_replication(node);
             }
         }
         self.cx.pace.forget_overflows(node);
@@ -59,7 +60,7 @@ impl Slots {
         for lane in 0..LANES {
             self.cx.send_store_state(node, u16::from(lane));
         }
-        self.terms.say_terms(node, |_| true, &mut self.cx);
+        self.terms.send_terms(node, |_| true, &mut self.cx);
         self.cold_start.advertise(node, |_| true, &mut self.cx);
         let (shard, of) = (self.cx.config.shard, self.cx.config.shards);
         for lane in 0..LANES {
@@ -83,14 +84,14 @@ impl Slots {
     /// resubscribe.
     pub fn handle_send_failed(&mut self, node: NodeId, lane: u8, now: Instant) {
         self.slots.handle_overflow(node, lane, now, &mut self.cx);
-        self.terms.replicate_again(node, lane);
+        self.terms.handle_overflow(node, lane);
         self.presence.distrust(node, |number| lane_of(number) == lane, now);
         self.cx.pace.note_overflow(node, lane);
         self.cx.timers.sweep_soon(now);
     }
 
-    /// Call this before [`Slots::handle_timeout`], with the bytes received from each peer so far. A peer's heartbeats may be queued
-    /// behind a large frame, so any bytes from it count as one.
+    /// Call this before [`Slots::handle_timeout`], with the bytes received from each peer so far. A peer's heartbeats
+    /// may be queued behind a large frame, so any bytes from it count as one.
     pub fn look_at_traffic(&mut self, received: impl Fn(NodeId) -> u64, now: Instant) {
         self.cx.liveness.note_traffic(received, now);
     }
@@ -99,7 +100,7 @@ impl Slots {
     pub fn handle_frame(&mut self, from: NodeId, bytes: &Bytes, now: Instant, now_ms: u64) -> Result<(), DecodeError> {
         // The lane's buffer holds many frames. Copy this one so that a quiet room does not keep the whole buffer alive.
         let bytes = Bytes::copy_from_slice(bytes);
-        self.cx.liveness.note_heard(from, now);
+        self.cx.liveness.note_seen(from, now);
         if Notice::is(&bytes) {
             return Notice::decode(&bytes).map(|notice| self.handle_notice(from, notice));
         }
@@ -123,14 +124,14 @@ impl Slots {
                 Ok(())
             }
             LaneMessage::Frame(frame) => {
-                if let Some(follower) = self.slots.follower_mut(frame.slot) {
-                    follower.handle_stamped(from, &Arc::new(frame), now, &mut self.cx);
+                if let Some(follower) = self.slots.subscriber_mut(frame.slot) {
+                    follower.handle_committed_frame(from, &Arc::new(frame), now, &mut self.cx);
                 }
                 Ok(())
             }
             LaneMessage::Keep(term, frame) => {
                 if let Some(seat) = self.terms.get_mut(frame.slot) {
-                    seat.handle_keep(from, term, frame, bytes.clone(), &mut self.cx);
+                    seat.handle_replicate(from, term, frame, bytes.clone(), &mut self.cx);
                 }
                 Ok(())
             }
@@ -165,10 +166,10 @@ impl Slots {
                 self.slots.handle_published(from, slot, oseq, Err(why), &mut self.cx);
             }
             Control::NotOwner { slot } => {
-                self.slots.say_again(from, slot, now, &mut self.cx);
+                self.slots.schedule_resend(from, slot, now, &mut self.cx);
                 self.presence.distrust(from, |number| number == slot, now);
             }
-            Control::Resend { slot } => self.slots.say_again(from, slot, now, &mut self.cx),
+            Control::Resend { slot } => self.slots.schedule_resend(from, slot, now, &mut self.cx),
             Control::Resync { shard, of, lane } => self.handle_resync(from, (shard, of), lane, now, now_ms),
             Control::InterestDigest(slot, rooms, sum) => {
                 handle_digest(from, slot, (rooms, sum), &mut self.slots, &self.terms, &mut self.cx);
@@ -178,14 +179,15 @@ impl Slots {
             }
             Control::Presence { room, said } => self.handle_said(from, &key(room)?, said, now, now_ms)?,
             Control::Slot { slot, say } => self.handle_say(from, slot, say, now, now_ms),
-            Control::Told { shard, of, lane } => self.cx.liveness.handle_told(from, (shard, of), lane, now),
+            Control::Told { shard, of, lane } => self.cx.liveness.handle_terms_sent(from, (shard, of), lane, now),
             Control::LeaseAsk { room } => {
                 let room = key(room)?;
-                renew_lease(self.slots.book_mut(room.slot()), from, &room, now, &mut self.cx);
+                renew_lease(self.slots.log_mut(room.slot()), from, &room, now, &mut self.cx);
             }
             Control::Lease { room, upto, nodes } => {
                 let room = key(room)?;
-                if let Some(follower) = self.slots.follower_mut(room.slot()).filter(|slot| slot.owner() == Some(from)) {
+                if let Some(follower) = self.slots.subscriber_mut(room.slot()).filter(|slot| slot.owner() == Some(from))
+                {
                     follower.leases_mut().update(&room, upto, nodes, now);
                 }
             }
@@ -196,7 +198,7 @@ impl Slots {
 
     /// Handles a peer's election, replication or merge message for a slot.
     pub(super) fn handle_say(&mut self, from: NodeId, number: u16, say: Say, now: Instant, now_ms: u64) {
-        let Some(from) = self.cx.liveness.linked_life(from) else { return };
+        let Some(from) = self.cx.liveness.linked_incarnation(from) else { return };
         match say {
             Say::Ask { term, next } => {
                 self.hear(number, from, term, now, now_ms);
@@ -205,8 +207,19 @@ impl Slots {
             Say::Exists(term) => self.hear(number, from, term, now, now_ms),
             Say::Began { term, from: after, stamped, base } => {
                 self.hear(number, from, term, now, now_ms);
-                if self.terms.get_mut(number).is_some_and(|seat| seat.meet(number, from, &term, &mut self.cx)) {
-                    self.backfill.begin_copy(number, term.id, (after, stamped), base, &mut self.terms, &mut self.cx);
+                if self
+                    .terms
+                    .get_mut(number)
+                    .is_some_and(|seat| seat.handle_term_start(number, from, &term, &mut self.cx))
+                {
+                    self.backfill.begin_backfill(
+                        number,
+                        term.id,
+                        (after, stamped),
+                        base,
+                        &mut self.terms,
+                        &mut self.cx,
+                    );
                     self.terms.end_handover(number, now, &mut self.cx);
                 }
                 self.handle_shown(number, from, term.id, after, now, now_ms);
@@ -228,7 +241,7 @@ impl Slots {
     /// The owner has committed the frames up to `n`.
     fn handle_shown(&mut self, number: u16, from: Life, id: TermId, n: u64, now: Instant, now_ms: u64) {
         if let Some(seat) = self.terms.get_mut(number).filter(|seat| seat.trusts(from, id)) {
-            seat.note_shown(number, n, &mut self.backfill, now, now_ms, &mut self.cx);
+            seat.commit_copy(number, n, &mut self.backfill, now, now_ms, &mut self.cx);
         }
     }
 
@@ -282,7 +295,7 @@ impl Slots {
     /// Handles a peer's reply to `Output::Fetch`; `None` if the request failed.
     pub fn handle_fetched(&mut self, read: u64, body: Option<Bytes>, now_ms: u64) {
         if let Some(now) = self.cx.timers.now()
-            && self.backfill.handle_copied(read, body.as_ref(), now, &mut self.terms, &mut self.cx)
+            && self.backfill.handle_backfill_reply(read, body.as_ref(), now, &mut self.terms, &mut self.cx)
         {
             return;
         }
@@ -303,13 +316,13 @@ impl Slots {
         }
     }
 
-    /// The store's reply to [`Effect::Confirm`].
+    /// The store's reply to [`Effect::Confirm`](super::Effect::Confirm).
     pub fn handle_confirmed(&mut self, slot: u16, id: u64, durable: bool) {
         self.backfill.handle_confirmed(slot, id, durable, &mut self.terms, &mut self.cx);
     }
 
-    /// The running store lost an unknown part of its content. Replicas here fetch their slots again, and owners hand theirs
-    /// over to a replica that is in sync.
+    /// The running store lost an unknown part of its content. Replicas here fetch their slots again, and owners hand
+    /// theirs over to a replica that is in sync.
     pub fn handle_store_loss(&mut self) {
         self.backfill.handle_store_loss(&mut self.terms, &mut self.cx);
     }

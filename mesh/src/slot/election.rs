@@ -1,9 +1,18 @@
-//! Role changes: handles cluster views and link events, and switches a slot between owner and subscriber.
+//! Elections: which node owns a slot and which one replicates it, and the changes of role that follow.
 //!
-//! Invariants:
-//! - No pending request is lost when a slot changes its owner. Publishes and joins are retried in order under the new
-//!   role.
-//! - A peer's subscriptions end with its link.
+//! A term names an owner, a replica and a witness. Two of them must vote for the next term. A failover goes like this:
+//!
+//! 1. The replica receives nothing from the owner for a second, and proposes itself as the next owner (`failover`).
+//! 2. The witness votes for that term, which creates it, and notifies the other members (`terms`).
+//! 3. The replica enters the term, takes over the log with its uncommitted tail, and announces the term to all peers.
+//! 4. Subscribers resubscribe at the new owner and resend their publishes. If the old owner is still running, it steps
+//!    down when it learns of the term.
+//!
+//! The owner replaces a failed replica or witness, or hands the slot over, with the same kind of vote (`moves`). If two
+//! votes cannot be had, `partition` takes over. The submodules make the decisions, and this file carries them out.
+//!
+//! Invariant: no pending request is lost when a slot changes its owner. Publishes and joins are retried in order under
+//! the new role.
 
 use std::time::{Duration, Instant};
 
@@ -37,7 +46,7 @@ const NOTHING: (Hole, u64) = (Hole::Closed, u64::MAX);
 const STAY: Duration = Duration::from_millis(500);
 
 impl Slots {
-    /// Carries out the result of a decision.
+    /// Carries out a transition that a component has decided on.
     pub(super) fn apply(&mut self, number: u16, transition: Transition, now: Instant, now_ms: u64) {
         match transition {
             Transition::Stay => {}
@@ -49,9 +58,9 @@ impl Slots {
         }
     }
 
-    /// Acts on a term that a peer reports.
+    /// Handles a term that a peer reports, and enters it if it supersedes the current one.
     pub(super) fn hear(&mut self, number: u16, from: Life, term: Term, now: Instant, now_ms: u64) {
-        let transition = self.terms.hear(number, from, term, &mut self.slots, now, &mut self.cx);
+        let transition = self.terms.observe_term(number, from, term, &mut self.slots, now, &mut self.cx);
         self.apply(number, transition, now, now_ms);
     }
 
@@ -63,9 +72,9 @@ impl Slots {
             // This is the second vote, so the term now exists.
             self.enter(number, next, now, now_ms);
             // The proposer may have died, so notify every member of the new replica set.
-            let seated = next.triple.members().filter(|life| *life != from && *life != me);
-            for life in std::iter::once(from).chain(seated) {
-                self.cx.say(number, life, Say::Exists(next));
+            let others = next.triple.members().filter(|life| *life != from && *life != me);
+            for life in std::iter::once(from).chain(others) {
+                self.cx.send_term_message(number, life, Say::Exists(next));
             }
         }
     }
@@ -73,8 +82,8 @@ impl Slots {
     /// Enters a term that already exists, and takes the role that it assigns to this node.
     pub(super) fn enter(&mut self, number: u16, next: Term, now: Instant, now_ms: u64) {
         let me = self.cx.me();
-        let Previous { role, follows, ended, keeps } = self.terms.leave(number, &next, me);
-        let missed = role.is_some() && !follows;
+        let Previous { role, is_parent, ended, keeps_copy } = self.terms.leave(number, &next, me);
+        let missed = role.is_some() && !is_parent;
         self.backfill.end_term(number, next.triple.replica == Some(me));
         self.cold_start.outdate_saved(number, next.id);
 
@@ -92,24 +101,24 @@ impl Slots {
                 // Discard the log if it has uncommitted frames, whose offsets the new owner may have reassigned, or if
                 // a merge has removed its frames from the disk.
                 let book = book.filter(|book| !brought && book.tail.is_empty());
-                let whole = book.is_some() && follows;
+                let whole = book.is_some() && is_parent;
                 (book, whole, NOTHING)
             }
-            Some(Role::Copies(copy)) => (copy.book, copy.whole && follows, (copy.hole, copy.fence)),
+            Some(Role::Copies(copy)) => (copy.book, copy.whole && is_parent, (copy.hole, copy.fence)),
             // If the replica proposed this witness as owner, nothing was committed since it was the replica itself, so
             // its copy is complete.
-            Some(Role::Watches(kept)) => (kept, follows && next.triple.owner == me, NOTHING),
+            Some(Role::Watches(kept)) => (kept, is_parent && next.triple.owner == me, NOTHING),
             None => (None, false, NOTHING),
         };
         if let Some(book) = &book {
             self.cx.disk.note_head(number, book.n);
         }
         if let Some(ended) = ended {
-            say_left(number, &ended, next, &mut self.cx);
+            announce_epoch_change(number, &ended, next, &mut self.cx);
         }
         if next.triple.owner == me {
             return match book {
-                Some(book) if whole => self.lead(number, next, book, Some(now + STAY), now, now_ms),
+                Some(book) if whole => self.become_owner(number, next, book, Some(now + STAY), now, now_ms),
                 book => {
                     // An incomplete copy is never proposed as owner. If it happens anyway, continuity is unproven, so
                     // start a new epoch.
@@ -121,11 +130,11 @@ impl Slots {
         let role = if next.triple.replica == Some(me) {
             Role::Copies(Copy::new(book, whole, missing))
         } else {
-            Role::Watches(book.filter(|_| whole && keeps))
+            Role::Watches(book.filter(|_| whole && keeps_copy))
         };
         self.terms.assume(number, next, role);
         if (ended.is_some() || missed)
-            && let Some(follower) = self.slots.follower_mut(number)
+            && let Some(follower) = self.slots.subscriber_mut(number)
         {
             // Force a resubscribe even if the owner is the same node, because another node may have owned the slot in
             // between.
@@ -135,8 +144,8 @@ impl Slots {
         self.terms.note_owner_changed();
     }
 
-    /// Becomes the owner in `term`, with a log that has every committed frame of the lineage.
-    pub(super) fn lead(
+    /// Becomes the owner in `term`, with a log that has every committed frame of the epoch.
+    fn become_owner(
         &mut self,
         number: u16,
         term: Term,
@@ -165,7 +174,7 @@ impl Slots {
         }
         let readings = self.reads.take_slot(number);
         book.inherit(now);
-        let Leftovers { missed, lost, unanswered, joins } =
+        let Leftovers { missed, lost, pending, joins } =
             follower.map(|follower| follower.into_owner(&mut book, begins.is_some())).unwrap_or_default();
         if let Some(id) = begins {
             book.restamp(id, now);
@@ -176,10 +185,10 @@ impl Slots {
             self.cx.outputs.deliver(shards, &frame);
         }
         for room in lost {
-            self.cx.outputs.gap(&book, &room);
+            self.cx.outputs.notify_gap(&book, &room);
         }
         self.slots.insert(number, Slot::Owner(book));
-        for (frame, ask) in unanswered.into_publishes() {
+        for (frame, ask) in pending.into_publishes() {
             self.publish_frame(frame, ask, false, now, now_ms);
         }
         for (room, join) in joins {
@@ -193,7 +202,7 @@ impl Slots {
     /// Starts a term as the owner: announces it to all peers and sends the tail to the replica.
     pub(super) fn begin(&mut self, number: u16, now_ms: u64) {
         let Some(mut owner) = self.owner(number) else { return };
-        owner.announce();
+        owner.begin_term();
         self.release_tail(number, now_ms);
         self.terms.note_owner_changed();
     }
@@ -209,13 +218,13 @@ impl Slots {
             Waiter::Here(ask, _) => Some(*ask),
             Waiter::There { .. } => None,
         };
-        let unshown = book
+        let uncommitted = book
             .tail
             .iter()
             .flat_map(|tailed| tailed.waiting.iter().filter_map(here).map(|ask| (unstamped(&tailed.frame), ask)));
         let Lead { held, early, .. } = lead;
         let held = held.into_publishes();
-        let again: Vec<(Frame, Ask)> = unshown.chain(held).collect();
+        let again: Vec<(Frame, Ask)> = uncommitted.chain(held).collect();
         self.reassign(number, now);
         for request in early {
             match request {
@@ -232,14 +241,14 @@ impl Slots {
     /// Points a slot that another node owns at its current owner, and resends the pending requests there.
     pub(super) fn reassign(&mut self, number: u16, now: Instant) {
         let owner = self.owner_of(number);
-        let Some(follower) = self.slots.follower_mut(number) else { return };
+        let Some(follower) = self.slots.subscriber_mut(number) else { return };
         if !follower.set_owner(owner) {
             return;
         }
 
         if let Some(owner) = owner {
-            self.terms.seek(number, owner, &mut self.cx);
-            follower.approach(owner, self.terms.lineage_of(number), now, &mut self.cx);
+            self.terms.check_owner_term(number, owner, &mut self.cx);
+            follower.resync_with_owner(owner, self.terms.lineage_of(number), now, &mut self.cx);
         }
         let readings = self.reads.take_slot(number);
         let now_ms = self.cx.timers.now_ms();
@@ -263,7 +272,7 @@ impl Slots {
         match self.cold_start.opening(number, &self.terms, now, now_ms, &self.cx) {
             Some(Opening::Resume(term, book)) => {
                 self.backfill.cancel_offer(number);
-                self.lead(number, term, *book, None, now, now_ms);
+                self.become_owner(number, term, *book, None, now, now_ms);
             }
             Some(Opening::NewLineage) => self.begin_lineage(number, now, now_ms),
             None => {}
@@ -274,7 +283,7 @@ impl Slots {
     fn change_seats(&mut self, number: u16, now: Instant, now_ms: u64) {
         let wanted = self.moves.next_replica_set(number, &self.terms, now, &self.cx);
         let hands_over = wanted.is_some_and(|triple| triple.owner != self.cx.me());
-        let (Some(book), Some(lead)) = (self.slots.book(number), self.terms.lead_mut(number)) else {
+        let (Some(book), Some(lead)) = (self.slots.log(number), self.terms.as_owner_mut(number)) else {
             return;
         };
         if hands_over && !(book.tail.is_empty() && lead.acked == Some(book.n)) {
@@ -283,7 +292,7 @@ impl Slots {
         }
         let was_busy = std::mem::take(&mut lead.busy_looks) > 0;
         if let Some(triple) = wanted {
-            let transition = self.terms.ask(number, triple, now, &mut self.cx);
+            let transition = self.terms.propose(number, triple, now, &mut self.cx);
             self.apply(number, transition, now, now_ms);
         }
         if was_busy {
@@ -291,7 +300,8 @@ impl Slots {
         }
     }
 
-    /// A replica has caught up: its slot takes the next step and waiting slots start, without waiting for the next tick.
+    /// A replica has caught up: its slot takes the next step and waiting slots start, without waiting for the next
+    /// tick.
     pub(super) fn continue_moves(&mut self, number: u16, now: Instant, now_ms: u64) {
         self.moves.finish(number);
         let mut next = Some(number);
@@ -311,14 +321,18 @@ fn unstamped(frame: &Frame) -> Frame {
 }
 
 /// Announces that this node left the epoch of `ended` for the term `next`.
-fn say_left(number: u16, ended: &Term, next: Term, cx: &mut Context) {
+fn announce_epoch_change(number: u16, ended: &Term, next: Term, cx: &mut Context) {
     if ended.triple.owner != cx.me() {
         // If the old owner is still running, it must learn that members here received its frames and have moved to
         // another epoch.
-        return cx.say(number, ended.triple.owner, Say::Exists(next));
+        return cx.send_term_message(number, ended.triple.owner, Say::Exists(next));
     }
-    tracing::info!(slot = number, lineage = next.id.lineage, "the slot's epoch was merged into another; its members move to that epoch");
+    tracing::info!(
+        slot = number,
+        lineage = next.id.lineage,
+        "the slot's epoch was merged into another; its members move to that epoch"
+    );
     for node in cx.liveness.linked().collect::<Vec<_>>() {
-        cx.say_to(number, node, Say::Exists(next));
+        cx.send_term_message_to_node(number, node, Say::Exists(next));
     }
 }

@@ -1,4 +1,7 @@
-//! Starts a new epoch when two votes cannot be had. The new owner continues from the data that it holds, without proof
+//! Partitions: starts a new epoch when two votes cannot be had, and merges two epochs when their owners meet again
+//! (`merge`).
+//!
+//! The owner of a new epoch continues from the data that it holds, without proof
 //! of continuity. This corresponds to an unclean leader election in Kafka.
 //!
 //! If the node has a replica log without holes, it continues that log. Otherwise it has old frames on disk, which a
@@ -32,15 +35,15 @@ impl Slots {
     pub(super) fn begin_lineage(&mut self, number: u16, now: Instant, now_ms: u64) {
         self.backfill.cancel_offer(number);
         let saved = self.cold_start.dormant().last_term(number).map(|term| term.id.number);
-        let wanted = self.cold_start.seats_for(number, now, &self.cx);
-        let (term, unasked, role) = self.terms.fork(number, saved, wanted, &self.cx);
+        let wanted = self.cold_start.initial_replica_set(number, now, &self.cx);
+        let (term, unasked, role) = self.terms.leave_for_new_lineage(number, saved, wanted, &self.cx);
         let id = term.id;
         let (lead, book) = match role {
             Some(Role::Leads(Lead { held, early, finds, recalls, apart, .. })) => {
                 (Lead { held, early, finds, recalls, apart, ..Lead::default() }, None)
             }
             Some(Role::Copies(copy)) => {
-                let (whole, finds) = self.backfill.take_apart(number, copy, &mut self.cx);
+                let (whole, finds) = self.backfill.salvage_replica(number, copy, &mut self.cx);
                 (Lead { finds, ..Lead::default() }, whole)
             }
             Some(Role::Watches(kept)) => (Lead::default(), kept),
@@ -61,14 +64,14 @@ impl Slots {
                 owned.restamp(id, now);
                 let mut rooms: Vec<_> = owned.rooms.keys().cloned().collect();
                 rooms.sort_unstable();
-                rooms.iter().for_each(|room| self.cx.outputs.gap(owned, room));
+                rooms.iter().for_each(|room| self.cx.outputs.notify_gap(owned, room));
             }
             Some(Slot::Follower(_)) | None => {
                 if book.is_none() {
                     self.find_shown(number);
                 }
                 reads = self.cx.disk.holds(number);
-                let book = book.unwrap_or_else(|| self.cx.disk.blank(number, id));
+                let book = book.unwrap_or_else(|| self.cx.disk.empty_log(number, id));
                 self.take_over(number, book, Some(id), now, now_ms);
                 if reads {
                     self.cx.scans.start(number, 0, Scanner::Recall(number), &mut self.cx.outputs);
@@ -84,11 +87,11 @@ impl Slots {
 
     /// Collects the frames that local members received from the previous owner, to merge them into the new epoch.
     fn find_shown(&mut self, number: u16) {
-        let Some(follower) = self.slots.follower(number) else { return };
+        let Some(follower) = self.slots.subscriber(number) else { return };
         let rooms = follower.rooms().values();
         let mut shown: Vec<Arc<Frame>> = rooms.flat_map(|room| room.log.range(0, u64::MAX).cloned()).collect();
         shown.sort_unstable_by_key(|frame| frame.n);
-        if let Some(lead) = self.terms.lead_mut(number)
+        if let Some(lead) = self.terms.as_owner_mut(number)
             && lead.finds.is_empty()
         {
             lead.finds = shown;
@@ -97,10 +100,10 @@ impl Slots {
 
     /// Adds one page of the disk scan to the deduplication state.
     pub(super) fn handle_recalled(&mut self, number: u16, scanned: Option<Scanned>, now: Instant, now_ms: u64) {
-        if self.terms.get(number).is_none_or(|seat| seat.lead().is_none()) {
+        if self.terms.as_owner(number).is_none() {
             return;
         }
-        let Some(book) = self.slots.book_mut(number) else { return };
+        let Some(book) = self.slots.log_mut(number) else { return };
         let Scanned { frames, next } = scanned.unwrap_or_default();
         for frame in frames {
             book.recall(&frame, now, now_ms);
@@ -115,16 +118,20 @@ impl Slots {
     /// After the disk scan: merges the frames that only memory has, then opens the slot for publishes.
     fn end_recall(&mut self, number: u16, now: Instant, now_ms: u64) {
         let (me, base) = (self.cx.me(), self.cx.scans.merge_base(number));
-        let Some(lead) = self.terms.lead_mut(number) else { return };
+        let Some(lead) = self.terms.as_owner_mut(number) else { return };
         lead.recalls = false;
         let finds = std::mem::take(&mut lead.finds);
         let (limits, alone) = (self.cx.config.limits.clone(), self.terms.is_alone(number));
         let rules = Rules { limits: &limits, storage: Ok(()), alone, remember: true, now, now_ms };
         for (oseq, frame) in (base + 1..).zip(finds) {
-            let Some(book) = self.slots.book_mut(number) else { return };
+            let Some(book) = self.slots.log_mut(number) else { return };
             let verdict = book.publish(brought(&frame, me, oseq, true), false, &rules);
             if let Verdict::Refuse(why) = verdict {
-                tracing::warn!(slot = number, ?why, "could not add in-memory history to the new epoch; those messages are lost");
+                tracing::warn!(
+                    slot = number,
+                    ?why,
+                    "could not add in-memory history to the new epoch; those messages are lost"
+                );
                 break;
             }
             self.perform(number, verdict, Waiter::There { node: me.node, shard: MERGED, oseq }, now_ms);
@@ -135,7 +142,7 @@ impl Slots {
 
     /// Advances a merge: sends the next frames, reads more from the store, or finishes.
     pub(super) fn merge(&mut self, number: u16, now: Instant, now_ms: u64) {
-        let Some(lead) = self.terms.lead_mut(number) else {
+        let Some(lead) = self.terms.as_owner_mut(number) else {
             return self.backfill.continue_merge(number, &mut self.terms, &mut self.cx);
         };
         if let Some(merge) = &mut lead.merge
@@ -148,8 +155,9 @@ impl Slots {
         }
     }
 
+    /// Abandons the owner's merge, and opens the slot for publishes again.
     pub(super) fn stop_merging(&mut self, number: u16, now: Instant, now_ms: u64) {
-        if let Some(lead) = self.terms.lead_mut(number) {
+        if let Some(lead) = self.terms.as_owner_mut(number) {
             lead.merge = None;
         }
         self.publish_held(number, now, now_ms);
@@ -158,17 +166,17 @@ impl Slots {
 
     /// Queues the frames of one scanned page that the merge target lacks.
     pub(super) fn handle_merge_scanned(&mut self, number: u16, scanned: Option<Scanned>, now: Instant, now_ms: u64) {
-        let Some(merge) = self.backfill.merging(number, &mut self.terms) else { return };
+        let Some(merge) = self.backfill.merge_mut(number, &mut self.terms) else { return };
         let was_read = scanned.is_some();
-        merge.add_page(scanned, self.slots.book(number), now_ms, &self.cx);
+        merge.add_page(scanned, self.slots.log(number), now_ms, &self.cx);
         if was_read {
             self.merge(number, now, now_ms);
         }
     }
 
-    /// The owner of the continuing lineage has accepted a frame of a merge.
+    /// Records that the target of a merge has accepted a frame, and sends the next ones.
     pub(super) fn handle_merged(&mut self, number: u16, from: NodeId, oseq: u64, now: Instant, now_ms: u64) {
-        if self.backfill.merging(number, &mut self.terms).is_some_and(|merge| merge.acknowledge(from, oseq)) {
+        if self.backfill.merge_mut(number, &mut self.terms).is_some_and(|merge| merge.acknowledge(from, oseq)) {
             self.cx.stats.progress.advance();
             self.merge(number, now, now_ms);
         }

@@ -1,4 +1,15 @@
-//! Publishing to a room and subscribing to it.
+//! Publishing to rooms and subscribing to them.
+//!
+//! Every publish goes to the owner of the room's slot, which puts it in order. The owner sends each committed frame
+//! once to every node that subscribes to the room, and that node delivers it to its shards. A subscriber checks that
+//! each frame follows the previous one, and fetches what it missed from the owner.
+//!
+//! - `publish`: one publish, from the request to the reply.
+//! - `open_slots`: the table of slots, each either owned or subscribed to.
+//! - `subscriber`, `unacked`: a slot that another node owns, with its subscriptions and its forwarded publishes.
+//! - `volatile`: messages that need no order, and can bypass the owner.
+//! - `digest`: repairs subscriptions on which owner and subscriber disagree.
+//! - `occupancy`: reports rooms that become occupied or empty.
 
 mod digest;
 mod occupancy;
@@ -17,4 +28,4 @@ pub(crate) use publish::count_from;
 pub(crate) use subscriber::Followed;
 pub(crate) use subscriber::{Follower, Leftovers, Stream, Subscribed};
 pub(crate) use unacked::Queue;
-pub(crate) use volatile::{renew_lease, say_leases};
+pub(crate) use volatile::{renew_lease, send_lease_updates};

@@ -1,4 +1,10 @@
-//! Joins and history requests: served from memory if possible, otherwise from the store or the owner.
+//! Joins and history requests, from the request to the reply.
+//!
+//! 1. For a join, a node that does not own the slot first subscribes to the room, and waits for the owner's position.
+//! 2. A new owner defers the request until it has committed the frames that it inherited.
+//! 3. The node serves the history from memory if it can. Otherwise the owner reads its store, and any other node
+//!    fetches the range from the owner.
+//! 4. A join adds the frames that were committed meanwhile, and its shard becomes a member with the reply.
 //!
 //! Invariants:
 //! - A read is a snapshot: its bounds and the room state that it is evaluated against come from one moment at the
@@ -46,11 +52,11 @@ impl Slots {
     pub(super) fn join(&mut self, room: &RoomKey, join: PendingJoin, now: Instant, now_ms: u64) {
         let number = room.slot();
         self.open(number);
-        if self.slots.follower_mut(number).is_some_and(|follower| !follower.admit(room, join, now, &mut self.cx)) {
+        if self.slots.subscriber_mut(number).is_some_and(|follower| !follower.admit(room, join, now, &mut self.cx)) {
             return;
         }
         if !self.defers(number, || Early::Asked(room.clone(), Asker::Join(join))) {
-            self.reader().ask_room(room, Asker::Join(join), join.want, now_ms);
+            self.reader().read_history(room, Asker::Join(join), join.want, now_ms);
         }
     }
 
@@ -67,7 +73,7 @@ impl Slots {
         }
         self.open(number);
         if !self.slots.subscribe(from, room, &mut self.cx) {
-            self.terms.say_not_owner(from, number, &mut self.cx);
+            self.terms.send_not_owner(from, number, &mut self.cx);
         }
     }
 
@@ -80,8 +86,8 @@ impl Slots {
         now: Instant,
         now_ms: u64,
     ) {
-        let Some(follower) = self.slots.follower_mut(room.slot()) else { return };
-        match follower.handle_interest_ack(from, room, facts, &mut self.cx) {
+        let Some(follower) = self.slots.subscriber_mut(room.slot()) else { return };
+        match follower.handle_subscribe_ack(from, room, facts, &mut self.cx) {
             Some(Subscribed::Open(joins)) => joins.into_iter().for_each(|join| self.join(room, join, now, now_ms)),
             Some(Subscribed::Missing(read, range)) => self.reader().fetch_missing(read, room, range),
             None => {}
@@ -97,14 +103,14 @@ impl Slots {
     fn read_page(&mut self, room: &RoomKey, page: PendingPage, now_ms: u64) {
         self.open(room.slot());
         if !self.defers(room.slot(), || Early::Asked(room.clone(), Asker::Page(page))) {
-            self.reader().ask_room(room, Asker::Page(page), page.want, now_ms);
+            self.reader().read_history(room, Asker::Page(page), page.want, now_ms);
         }
     }
 
     /// On the owner: reads history for another node.
     pub(super) fn read_for(&mut self, request: u64, room: RoomKey, range: Range) {
         self.open(room.slot());
-        let Some(facts) = self.slots.book(room.slot()).map(|book| book.facts(&room)) else {
+        let Some(facts) = self.slots.log(room.slot()).map(|book| book.facts(&room)) else {
             return Asker::Peer(request).refuse(&mut self.cx.outputs);
         };
         self.reader().dispatch(Reading::new(room, Asker::Peer(request), range, Some(facts)));
@@ -126,7 +132,7 @@ impl Slots {
         }
     }
 
-    /// Whether the request has to wait for a new owner to commit the frames that it inherited.
+    /// Holds back a request while a new owner has uncommitted inherited frames, and returns whether it did.
     pub(super) fn defers(&mut self, number: u16, request: impl FnOnce() -> Early) -> bool {
         self.owner(number).is_some_and(|mut owner| owner.defer(request))
     }
@@ -153,11 +159,6 @@ impl Slots {
     }
 }
 
-/// The offset before the room's newest `size` frames, or 0 if the owner's memory holds fewer.
-fn floor(owner: &Book, room: &RoomKey, size: u32) -> u64 {
-    owner.rooms.get(room).map_or(0, |room| room.log.floor(size))
-}
-
 /// Carries a read from the choice of its source to its reply. It opens no slot and changes no role.
 pub(super) struct Reader<'a> {
     reads: &'a mut Reads,
@@ -169,14 +170,15 @@ pub(super) struct Reader<'a> {
 
 impl Reader<'_> {
     /// Replies from memory if it holds the whole range, and otherwise starts a read.
-    fn ask_room(&mut self, room: &RoomKey, asker: Asker, want: Want, now_ms: u64) {
+    fn read_history(&mut self, room: &RoomKey, asker: Asker, want: Want, now_ms: u64) {
         let range = want.range(self.cx.config.limits.open_to(want, room), now_ms);
         let mut facts = None;
-        let owner_says = matches!(asker, Asker::Page(..)) && self.slots.reachable_owner(room.slot(), self.cx).is_some();
-        if let Some((known, log)) = self.slots.known(room) {
+        let needs_owner =
+            matches!(asker, Asker::Page(..)) && self.slots.reachable_owner(room.slot(), self.cx).is_some();
+        if let Some((known, log)) = self.slots.room_view(room) {
             // Read your writes: a publisher that was just acked on another node must find its message, and only the
             // owner is sure to have it.
-            if !owner_says && let Some(found) = from_memory(log, range.within(known)) {
+            if !needs_owner && let Some(found) = from_memory(log, range.within(known)) {
                 return self.finish(room, asker, known, found, now_ms);
             }
             facts = Some(known);
@@ -209,26 +211,26 @@ impl Reader<'_> {
                 Output::Read { read, room, after, upto, count, newest, size }
             }
             Some(Slot::Follower(follower)) => {
-                let Some(from) = follower.reachable(self.cx) else { return self.fail(&reading) };
+                let Some(from) = follower.reachable(self.cx) else { return self.handle_read_failure(&reading) };
                 let request =
                     Request::History { room: room.as_bytes(), after, upto, of, count, newest, size, oldest_ms };
                 Output::Fetch { read, from, request: request.encode() }
             }
-            None => return self.fail(&reading),
+            None => return self.handle_read_failure(&reading),
         };
         self.cx.outputs.push_back(output);
         self.reads.start(read, reading);
     }
 
-    /// The store's reply. Frames beyond the room's retention are left out.
+    /// Handles the store's reply. Frames beyond the room's retention are left out.
     fn handle_read(&mut self, read: u64, found: Option<Found>, now_ms: u64) {
         let Some(mut reading) = self.reads.finish(read) else { return };
-        let (Some(mut found), Some(facts)) = (found, reading.facts) else { return self.fail(&reading) };
+        let (Some(mut found), Some(facts)) = (found, reading.facts) else { return self.handle_read_failure(&reading) };
         if !self.cx.disk.is_complete(reading.room.slot())
             && self.terms.has_replica_in_sync(reading.room.slot(), self.cx)
         {
             // The store lost data and the slot is about to move to its replica, where a retry gets the whole answer.
-            return self.fail(&reading);
+            return self.handle_read_failure(&reading);
         }
         let last = found.frames.last().map(|frame| frame.n);
         let kept_ms = self.cx.config.limits.kept(&reading.room).oldest_ms(now_ms);
@@ -242,14 +244,16 @@ impl Reader<'_> {
         self.handle_found(reading, facts, found, now_ms);
     }
 
-    /// The owner's reply.
+    /// Handles the owner's reply to a read.
     pub(super) fn handle_fetched(&mut self, read: u64, body: Option<Bytes>, now_ms: u64) {
         let Some(reading) = self.reads.finish(read) else { return };
-        let Some(Ok(Reply::Found(facts, found))) = body.map(Reply::decode) else { return self.fail(&reading) };
+        let Some(Ok(Reply::Found(facts, found))) = body.map(Reply::decode) else {
+            return self.handle_read_failure(&reading);
+        };
         match reading.asker {
             Asker::Stream => {
-                if let Some(follower) = self.slots.follower_mut(reading.room.slot()) {
-                    follower.handle_filled(&reading.room, read, facts, found, self.cx);
+                if let Some(follower) = self.slots.subscriber_mut(reading.room.slot()) {
+                    follower.handle_missing_frames(&reading.room, read, facts, found, self.cx);
                 }
             }
             Asker::Join(_) | Asker::Page(..) | Asker::Peer(_) => self.handle_found(reading, facts, found, now_ms),
@@ -262,7 +266,7 @@ impl Reader<'_> {
             Asker::Page(..) => self.finish(&reading.room, reading.asker, facts, found, now_ms),
             Asker::Peer(request) => self.cx.outputs.respond(request, Reply::Found(facts, found).encode()),
             // A subscription's gap is always filled by the owner, never from the local store.
-            Asker::Stream => self.fail(&reading),
+            Asker::Stream => self.handle_read_failure(&reading),
         }
     }
 
@@ -277,18 +281,18 @@ impl Reader<'_> {
     ) {
         let Some(asked) = reading.facts.filter(|asked| asked.lineage == read.lineage) else {
             // The owner started a new epoch that this node's subscription has not seen yet.
-            return self.fail(&reading);
+            return self.handle_read_failure(&reading);
         };
         reading.found.more |= found.more;
         reading.found.frames.extend(found.frames);
-        if let Some(followed) = self.slots.followed(&reading.room).filter(|followed| !followed.is_whole()) {
+        if let Some(followed) = self.slots.subscription(&reading.room).filter(|followed| !followed.is_whole()) {
             // The subscription broke during the read. The join restarts when the owner has replied.
             return followed.joins.push(join);
         }
-        let Some((facts, log)) = self.slots.known(&reading.room) else { return self.fail(&reading) };
+        let Some((facts, log)) = self.slots.room_view(&reading.room) else { return self.handle_read_failure(&reading) };
         if asked.lineage != facts.lineage {
             // The epoch changed during the read, so read again.
-            return self.ask_room(&reading.room, reading.asker, join.want, now_ms);
+            return self.read_history(&reading.room, reading.asker, join.want, now_ms);
         }
         if facts.last > reading.range.upto {
             if !log.covers(reading.range.upto) {
@@ -304,14 +308,15 @@ impl Reader<'_> {
     fn read_on(&mut self, mut reading: Reading, facts: RoomFacts) {
         reading.attempts += 1;
         if reading.attempts > ATTEMPTS_MAX {
-            return self.fail(&reading);
+            return self.handle_read_failure(&reading);
         }
         let (after, count) = (reading.range.upto, reading.range.size);
         reading.range = Range { after, upto: facts.last, of: facts.lineage, count, newest: true, ..reading.range };
         self.dispatch(reading);
     }
 
-    pub(super) fn finish(&mut self, room: &RoomKey, asker: Asker, facts: RoomFacts, mut found: Found, now_ms: u64) {
+    /// Trims the frames to the requested range and replies. A join becomes a member here.
+    fn finish(&mut self, room: &RoomKey, asker: Asker, facts: RoomFacts, mut found: Found, now_ms: u64) {
         let Some(want) = asker.want() else { return };
         let range = want.range(self.cx.config.limits.open_to(want, room), now_ms);
         found.expire(&range);
@@ -323,20 +328,20 @@ impl Reader<'_> {
         let mut history = assemble(want, range, facts, found);
         match asker {
             Asker::Join(PendingJoin { ask, present, .. }) => {
-                self.cx.outputs.tell_gap(room);
+                self.cx.outputs.flush_gap(room);
                 history.members = present.then(|| self.presence.roster(room).members);
                 self.slots.add_member_shard(room, ask.shard, self.cx);
-                self.cx.outputs.answer(ask, Answer::Joined(Ok(history)));
+                self.cx.outputs.send_reply(ask, Answer::Joined(Ok(history)));
             }
-            Asker::Page(page) => self.cx.outputs.answer(page.ask, Answer::History(Ok(history))),
+            Asker::Page(page) => self.cx.outputs.send_reply(page.ask, Answer::History(Ok(history))),
             Asker::Peer(_) | Asker::Stream => {}
         }
     }
 
     /// Handles a failed read: schedules a retry, or replies with an error.
-    pub(super) fn fail(&mut self, reading: &Reading) {
+    fn handle_read_failure(&mut self, reading: &Reading) {
         if matches!(reading.asker, Asker::Stream) {
-            return self.fill_again(&reading.room);
+            return self.retry_catch_up(&reading.room);
         }
         let until = reading.asker.deadline();
         let led_elsewhere = matches!(self.slots.get(reading.room.slot()), Some(Slot::Follower(_)));
@@ -349,15 +354,20 @@ impl Reader<'_> {
 
     /// Resubscribes after a failed read of missing frames. If a later read has filled the gap or is still running, the
     /// subscription is left alone.
-    fn fill_again(&mut self, room: &RoomKey) {
-        let waits_for = match self.slots.followed(room).map(|followed| &followed.stream) {
+    fn retry_catch_up(&mut self, room: &RoomKey) {
+        let waits_for = match self.slots.subscription(room).map(|followed| &followed.stream) {
             Some(Stream::Filling { read, .. }) => Some(*read),
             Some(Stream::Asking { .. } | Stream::Following) | None => None,
         };
-        if waits_for.is_some_and(|read| !self.reads.is_running(read)) {
-            if let Some(follower) = self.slots.follower_mut(room.slot()) {
-                follower.ask_again(room);
-            }
+        if waits_for.is_some_and(|read| !self.reads.is_running(read))
+            && let Some(follower) = self.slots.subscriber_mut(room.slot())
+        {
+            follower.mark_for_resubscribe(room);
         }
     }
+}
+
+/// The offset before the room's newest `size` frames, or 0 if the owner's memory holds fewer.
+fn floor(owner: &Book, room: &RoomKey, size: u32) -> u64 {
+    owner.rooms.get(room).map_or(0, |room| room.log.floor(size))
 }

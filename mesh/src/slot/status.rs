@@ -1,5 +1,7 @@
-//! Counts this node's slots by role. Operators use these counts to decide whether the cluster can afford to lose a
-//! node.
+//! Read-only reports about the slots, and the counters that the driver collects.
+//!
+//! Operators use the counts by role to decide whether the cluster can afford to lose a node. A draining node uses them
+//! to decide when it may stop.
 //!
 //! Invariant: every slot that is open or has frames on this node's disk is counted. Any other slot has nothing to lose.
 
@@ -29,8 +31,8 @@ pub const COPIES: u8 = 2;
 pub struct Census {
     /// Slots that this node owns.
     pub owned: u32,
-    /// Slots whose history the loss of one node could damage: owned ones without two durable copies, copies whose owner is gone,
-    /// and frames on this disk that no owner has.
+    /// Slots whose history the loss of one node could damage: owned ones without two durable copies, copies whose owner
+    /// is gone, and frames on this disk that no owner has.
     pub single_copy: u32,
     /// Slots for which this node is an in-sync replica, ready to take over.
     pub replica_in_sync: u32,
@@ -65,7 +67,7 @@ impl Slots {
     /// Counts the slots of this shard. It visits each, so it is too slow for every turn.
     pub fn census(&self) -> Census {
         let mut census = Census { single_copy: self.count_unreplicated(), ..Census::default() };
-        for (number, _) in self.slots.books() {
+        for (number, _) in self.slots.logs() {
             census.owned += 1;
             census.single_copy += u32::from(!self.terms.has_two_copies(number, &self.cx));
         }
@@ -96,7 +98,7 @@ impl Slots {
                 Role::Leads(_) => !self.terms.has_replica_in_sync(*number, &self.cx) || replica.is_some_and(is_leaving),
                 // A former replica keeps its copy until the new one is in sync.
                 Role::Copies(_) | Role::Watches(Some(_)) => {
-                    self.cx.liveness.is_gone(owner) || is_leaving(owner) || self.backfill.has_past(*number)
+                    self.cx.liveness.is_gone(owner) || is_leaving(owner) || self.backfill.is_rewriting(*number)
                 }
                 Role::Watches(None) => continue,
             };
@@ -106,7 +108,8 @@ impl Slots {
         handover
     }
 
-    /// Counts the slots in which this node has no role, and whose frames on its disk are not known to be in an owner's log.
+    /// Counts the slots in which this node has no role, and whose frames on its disk are not known to be in an owner's
+    /// log.
     fn count_unreplicated(&self) -> u32 {
         let is_unreplicated = |(number, seat): &(&u16, &Seat)| {
             let in_log = || {
@@ -123,7 +126,7 @@ impl Slots {
 
     /// The slot's term as this node knows it, and this node's role in it.
     pub fn seats(&self, number: u16) -> Seats {
-        let led = self.slots.book(number).map(|book| book.term);
+        let led = self.slots.log(number).map(|book| book.term);
         let Some(seat) = self.terms.get(number) else {
             // A standalone node has no term state, because it needs no votes.
             let term = led.map(|id| sole_term(id, self.cx.me()));
@@ -142,12 +145,12 @@ impl Slots {
     /// The number of namespaces that have a socket on any node and whose slot this node owns. The count lags by up to
     /// sixteen seconds.
     pub fn namespaces(&self) -> usize {
-        self.slots.books().map(|(_, book)| book.namespaces).sum()
+        self.slots.logs().map(|(_, book)| book.namespaces).sum()
     }
 
     /// The number of rooms that this shard subscribes to on other nodes.
     pub fn followed_rooms(&self) -> usize {
-        self.slots.followers().map(|(_, follower)| follower.rooms().len()).sum()
+        self.slots.subscribers().map(|(_, follower)| follower.rooms().len()).sum()
     }
 
     /// The number of slots that are waiting for lane capacity.
@@ -159,29 +162,29 @@ impl Slots {
     /// census.
     pub fn waits_since(&self) -> Option<u64> {
         let oldest = |(number, book): (u16, &Book)| {
-            let acked = self.terms.lead(number).and_then(|lead| lead.acked).unwrap_or(0);
+            let acked = self.terms.as_owner(number).and_then(|lead| lead.acked).unwrap_or(0);
             // Skip resent and merged frames, which may carry their original publish time.
             let mut frames = book.tail.iter().map(|tailed| &tailed.frame);
             frames.find(|frame| frame.n > acked && !frame.is_again()).map(|frame| frame.time_ms)
         };
-        self.slots.books().filter_map(oldest).min()
+        self.slots.logs().filter_map(oldest).min()
     }
 
     /// The number of messages from other nodes that this owner accepted since the last call, without duplicates.
     pub fn take_released_for_peers(&mut self) -> u64 {
-        std::mem::take(&mut self.cx.stats.released_for_peers)
+        std::mem::take(&mut self.cx.stats.accepted_from_peers)
     }
 
     /// The number of volatile messages that were dropped since the last call, because a link was down or the slot had
     /// no owner.
     pub fn take_unreached(&mut self) -> u64 {
-        std::mem::take(&mut self.cx.stats.unreached)
+        std::mem::take(&mut self.cx.stats.undeliverable)
     }
 
     /// The pause of each slot that this node handed over since the last call. A pause lasts from this node's last frame
     /// until the successor contacts it as its replica, after which the successor can commit.
     pub fn take_freezes(&mut self) -> Vec<Duration> {
-        std::mem::take(&mut self.cx.stats.freezes)
+        std::mem::take(&mut self.cx.stats.handover_pauses)
     }
 
     /// Returns the occupancy changes since the last call.

@@ -420,7 +420,11 @@ impl Node {
                 self.answers.insert(ask.token, answer);
             }
             Output::Append { frame, bytes } => {
-                assert_eq!(Frame::decode(bytes).as_ref(), Ok(&*frame), "the stored bytes differ from the delivered frame");
+                assert_eq!(
+                    Frame::decode(bytes).as_ref(),
+                    Ok(&*frame),
+                    "the stored bytes differ from the delivered frame"
+                );
                 self.store.push(frame);
             }
             Output::Read { read, room, after, upto, count, newest, size } => {
@@ -456,7 +460,10 @@ impl Member {
                 Seen::Gap(stamp) => last = *stamp,
                 Seen::Live(stamp, _) if stamp.n == 0 => {}
                 Seen::Live(stamp, payload) => {
-                    assert_eq!(stamp.lineage, last.lineage, "{room:?}: the epoch changed without a gap notice at {payload:?}");
+                    assert_eq!(
+                        stamp.lineage, last.lineage,
+                        "{room:?}: the epoch changed without a gap notice at {payload:?}"
+                    );
                     assert!(stamp.n > last.n, "{room:?}: {stamp:?} after {last:?} at {payload:?}");
                     last = *stamp;
                 }

@@ -1,4 +1,5 @@
-//! Timers: retries or times out pending requests, ends unused subscriptions, and evicts expired data.
+//! Timers: runs the failover checks, retries or times out pending requests, ends unused subscriptions, and evicts
+//! expired data.
 //!
 //! Invariants:
 //! - All timers share one deadline (`poll_timeout`), and none is ever cancelled.
@@ -20,7 +21,7 @@ const PRESENCE_TICKS: u32 = 5;
 impl Slots {
     /// When `handle_timeout` must be called next.
     pub fn poll_timeout(&self) -> Option<Instant> {
-        let retries = self.cx.timers.retries().filter_map(|number| self.slots.follower(number)?.retry_at());
+        let retries = self.cx.timers.retries().filter_map(|number| self.slots.subscriber(number)?.retry_at());
         let others = [self.cx.timers.poll_timeout(), self.presence.poll_timeout(), self.cx.pace.poll_timeout()];
         retries.chain(others.into_iter().flatten()).min()
     }
@@ -41,7 +42,7 @@ impl Slots {
     }
 
     /// Runs the periodic checks of all slots, if a tick is due.
-    pub(super) fn tick(&mut self, now: Instant, now_ms: u64) {
+    fn tick(&mut self, now: Instant, now_ms: u64) {
         self.cx.timers.set_time(now, now_ms);
         if !self.cx.begin_tick(now) {
             return;
@@ -52,18 +53,18 @@ impl Slots {
             self.tend(number, now, now_ms);
         }
         self.tend_dormant(now, now_ms);
-        let unled: Vec<u16> = self.slots.followers().map(|(number, _)| number).collect();
-        for number in unled {
+        let subscribed: Vec<u16> = self.slots.subscribers().map(|(number, _)| number).collect();
+        for number in subscribed {
             self.open_or_follow(number);
         }
-        self.backfill.ask_for_copies(&self.terms, &mut self.cx);
-        self.reads.give_up(&mut self.terms, now, &mut self.cx.outputs);
+        self.backfill.request_backfill_pages(&self.terms, &mut self.cx);
+        self.reads.expire(&mut self.terms, now, &mut self.cx.outputs);
         for (room, asker) in self.reads.take_retries() {
             self.read_again(&room, asker, now, now_ms);
         }
         self.cx.timers.end_tick();
-        let look = self.terms.take_owners_changed() || self.cx.timers.every(PRESENCE_TICKS, 0);
-        if look && self.presence.is_misled(|slot| self.owner_of(slot)) {
+        let may_differ = self.terms.take_owners_changed() || self.cx.timers.every(PRESENCE_TICKS, 0);
+        if may_differ && self.presence.has_stale_owner(|slot| self.owner_of(slot)) {
             self.reassign_presence(now, now_ms);
         }
     }
@@ -71,7 +72,7 @@ impl Slots {
     /// Runs the check that belongs to this node's role in the slot, and acts on its result.
     fn tend(&mut self, number: u16, now: Instant, now_ms: u64) {
         if let Some(mut owner) = self.owner(number) {
-            owner.give_up_publishes(now);
+            owner.expire_publishes(now);
         }
         let Slots { terms, slots, backfill, cold_start, cx, .. } = self;
         let Some(seat) = terms.get(number).filter(|_| !cx.liveness.is_stopping(now)) else { return };
@@ -86,12 +87,12 @@ impl Slots {
                 let gone = cx.liveness.is_gone(owner);
                 if let Some(other) = terms.rival(number).filter(|_| gone) {
                     // The owner died before it could merge its frames, so enter the competing epoch now.
-                    terms.hear(number, other.triple.owner, other, slots, now, cx)
+                    terms.observe_term(number, other.triple.owner, other, slots, now, cx)
                 } else {
                     if gone && terms.is_ownerless(number, cx) {
                         cold_start.handle_orphaned(number, cx);
                     }
-                    backfill.tend_offer(number, owner, now, terms, cx);
+                    backfill.tick_offer(number, owner, now, terms, cx);
                     Transition::Stay
                 }
             }
@@ -103,22 +104,23 @@ impl Slots {
     fn tend_dormant(&mut self, now: Instant, now_ms: u64) {
         let peers = self.cx.current_peers();
         for number in self.cold_start.begin_tick() {
-            if self.cold_start.tend(number, &peers, &self.terms, &mut self.cx) {
+            if self.cold_start.tick_slot(number, &peers, &self.terms, &mut self.cx) {
                 self.open_ownerless(number, now, now_ms);
             }
         }
     }
 
-    pub(super) fn retry(&mut self, number: u16, now: Instant, now_ms: u64) {
+    /// Retries what waits for the owner of a slot, and serves the joins whose subscription is live again.
+    fn retry(&mut self, number: u16, now: Instant, now_ms: u64) {
         let lineage = self.terms.lineage_of(number);
-        if let Some(follower) = self.slots.follower_mut(number) {
+        if let Some(follower) = self.slots.subscriber_mut(number) {
             let Some(joins) = follower.retry(lineage, now, &mut self.cx) else { return };
             for (room, join) in joins {
                 self.join(&room, join, now, now_ms);
             }
         }
         self.cx.timers.remove_retry(number);
-        if let Some(follower) = self.slots.follower_mut(number) {
+        if let Some(follower) = self.slots.subscriber_mut(number) {
             follower.end_retry(now, &mut self.cx);
         }
     }
@@ -132,7 +134,7 @@ impl Slots {
             self.cx.send_store_state(node, u16::from(lane));
             // A new term may have been among the dropped frames, which would leave the peer subscribed to a former
             // owner.
-            self.terms.say_terms(node, |number| lane_of(number) == lane, &mut self.cx);
+            self.terms.send_terms(node, |number| lane_of(number) == lane, &mut self.cx);
             self.cold_start.advertise(node, |number| lane_of(number) == lane, &mut self.cx);
         }
     }

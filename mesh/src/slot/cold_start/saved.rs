@@ -115,7 +115,8 @@ struct Parts {
 /// Reads the saved state of a slot, and checks it against the frames on disk.
 pub(super) fn decode_saved(number: u16, bytes: &Bytes, cx: &Context) -> Option<Saved> {
     let Some(saved) = Saved::decode(bytes) else {
-        // A node without a mesh saved this. Version 0.1 also did so in a cluster, where it proves nothing, but wrote no marker.
+        // A node without a mesh saved this. Version 0.1 also did so in a cluster, where it proves nothing, but wrote no
+        // marker.
         let resume =
             Resume::decode(bytes.clone()).filter(|resume| cx.disk.complete_log(number) == Some(resume.lineage))?;
         let book = Book::resume(resume, cx.config.started_ms);
@@ -139,7 +140,7 @@ pub(super) fn decode_saved(number: u16, bytes: &Bytes, cx: &Context) -> Option<S
 }
 
 /// The state to save of one slot. `owned` is its log if this node is the owner.
-pub(super) fn save_seat(seat: &Seat, owned: Option<&Book>, now_ms: u64, me: Life) -> Saved {
+pub(super) fn save_term_state(seat: &Seat, owned: Option<&Book>, now_ms: u64, me: Life) -> Saved {
     let stopped = Stopped {
         generation: me.generation,
         term: seat.term,
@@ -161,7 +162,8 @@ pub(super) fn save_seat(seat: &Seat, owned: Option<&Book>, now_ms: u64, me: Life
 }
 
 impl Resume {
-    /// Reads the saved state of a slot for a node without a mesh: that of such a node, or that of the only member of a cluster.
+    /// Reads the saved state of a slot for a node without a mesh: that of such a node, or that of the only member of a
+    /// cluster.
     pub fn from_saved(bytes: &Bytes) -> Option<Resume> {
         let Some(saved) = Saved::decode(bytes) else { return Resume::decode(bytes.clone()) };
         let was_alone = saved.stopped.resumable && saved.stopped.term.triple.replica.is_none();

@@ -170,7 +170,7 @@ impl Disk {
     }
 
     /// An empty log that continues after the highest offset that the store has ever held.
-    pub(crate) fn blank(&self, number: u16, id: TermId) -> Book {
+    pub(crate) fn empty_log(&self, number: u16, id: TermId) -> Book {
         let last = self.last(number);
         let head = self.entry(number).head.max(last);
         let mut book = Book::new(id, head, TermId::default());

@@ -30,17 +30,17 @@ pub(crate) struct Liveness {
     members: BTreeMap<NodeId, u64>,
     leaving: BTreeMap<NodeId, u64>,
     /// When data last arrived from each peer.
-    heard: BTreeMap<NodeId, Instant>,
+    last_seen: BTreeMap<NodeId, Instant>,
     /// The total bytes received from each peer, as of the last check.
     received: BTreeMap<NodeId, u64>,
     /// Per peer: the (shard, lane) pairs for which it has sent all its terms, and its shard count.
-    told: BTreeMap<NodeId, (BTreeSet<(u8, u8)>, u8)>,
+    terms_received: BTreeMap<NodeId, (BTreeSet<(u8, u8)>, u8)>,
     /// Every node that could know a slot's term has sent its terms, or the wait for them has timed out.
     settled: bool,
     unsettled_since: Option<Instant>,
     /// When the first cluster view arrived, and whether the cold-start wait that began then is still running.
-    viewed_at: Option<Instant>,
-    young: bool,
+    first_view_at: Option<Instant>,
+    starting_up: bool,
     /// How long the node counts as just started after its first view.
     startup: Duration,
 }
@@ -53,13 +53,13 @@ impl Liveness {
             links: BTreeMap::new(),
             members: BTreeMap::new(),
             leaving: BTreeMap::new(),
-            heard: BTreeMap::new(),
+            last_seen: BTreeMap::new(),
             received: BTreeMap::new(),
-            told: BTreeMap::new(),
+            terms_received: BTreeMap::new(),
             settled: false,
             unsettled_since: None,
-            viewed_at: None,
-            young: true,
+            first_view_at: None,
+            starting_up: true,
             startup,
         }
     }
@@ -73,24 +73,24 @@ impl Liveness {
             MemberState::Down => false,
         });
         self.leaving = draining.map(|member| (member.node, member.generation)).collect();
-        self.look_settled(now);
+        self.update_settled(now);
     }
 
     /// Records a link to this generation of `node`. A new link counts as a heartbeat.
     pub(crate) fn link_up(&mut self, node: NodeId, generation: u64, now: Instant) {
         self.links.insert(node, generation);
-        self.note_heard(node, now);
+        self.note_seen(node, now);
     }
 
     /// Removes the link. The peer has to send its terms again on the next one.
     pub(crate) fn link_down(&mut self, node: NodeId) {
         self.links.remove(&node);
-        self.told.remove(&node);
+        self.terms_received.remove(&node);
     }
 
     /// Records that a message arrived from `node`.
-    pub(crate) fn note_heard(&mut self, node: NodeId, now: Instant) {
-        self.heard.insert(node, now);
+    pub(crate) fn note_seen(&mut self, node: NodeId, now: Instant) {
+        self.last_seen.insert(node, now);
     }
 
     /// Counts any bytes from a linked peer as a heartbeat. `received` returns the total so far.
@@ -98,41 +98,41 @@ impl Liveness {
         for node in self.links.keys() {
             let bytes = received(*node);
             if self.received.insert(*node, bytes).is_some_and(|before| before < bytes) {
-                self.heard.insert(*node, now);
+                self.last_seen.insert(*node, now);
             }
         }
     }
 
     /// Restarts every failure timeout. After a pause of this node, the silence of its peers proves nothing.
     pub(super) fn reset_timeouts(&mut self, now: Instant) {
-        self.heard.values_mut().for_each(|heard| *heard = now);
+        self.last_seen.values_mut().for_each(|heard| *heard = now);
     }
 
     /// Handles a peer's end marker: one of its shards has sent all its terms in that lane.
-    pub(crate) fn handle_told(&mut self, from: NodeId, (shard, of): (u8, u8), lane: u8, now: Instant) {
-        let (told, shards) = self.told.entry(from).or_default();
+    pub(crate) fn handle_terms_sent(&mut self, from: NodeId, (shard, of): (u8, u8), lane: u8, now: Instant) {
+        let (told, shards) = self.terms_received.entry(from).or_default();
         *shards = of;
         told.insert((shard, lane));
-        self.look_settled(now);
+        self.update_settled(now);
     }
 
     /// Updates whether every live peer has sent its terms, or the wait for them has timed out.
-    pub(super) fn look_settled(&mut self, now: Instant) {
+    pub(super) fn update_settled(&mut self, now: Instant) {
         let me = self.me.node;
-        let since = *self.viewed_at.get_or_insert(now);
-        self.young &= now < since + self.startup;
+        let since = *self.first_view_at.get_or_insert(now);
+        self.starting_up &= now < since + self.startup;
         let others: Vec<NodeId> =
             self.members.keys().chain(self.leaving.keys()).copied().filter(|node| *node != me).collect();
-        let told = others.iter().all(|node| self.has_told(*node));
+        let told = others.iter().all(|node| self.has_sent_terms(*node));
         // A linked node that is not in the view yet could open the same slots as this node.
-        let strangers = self.young && self.links.keys().any(|node| !others.contains(node));
-        if told && !strangers && (!others.is_empty() || !self.young) {
+        let strangers = self.starting_up && self.links.keys().any(|node| !others.contains(node));
+        if told && !strangers && (!others.is_empty() || !self.starting_up) {
             self.unsettled_since = None;
             self.settled = true;
             return;
         }
         let since = *self.unsettled_since.get_or_insert(now);
-        self.settled = !self.young && since + COLD <= now;
+        self.settled = !self.starting_up && since + COLD <= now;
     }
 
     pub(crate) fn table(&self) -> Option<&Arc<Table>> {
@@ -149,7 +149,7 @@ impl Liveness {
     }
 
     /// The incarnation at the other end of the link to `node`.
-    pub(crate) fn linked_life(&self, node: NodeId) -> Option<Life> {
+    pub(crate) fn linked_incarnation(&self, node: NodeId) -> Option<Life> {
         self.links.get(&node).map(|generation| Life { node, generation: *generation })
     }
 
@@ -170,7 +170,7 @@ impl Liveness {
 
     /// Whether a frame or heartbeat arrived from `node` within [`HEARD`].
     pub(crate) fn is_responsive(&self, node: NodeId, now: Instant) -> bool {
-        self.heard.get(&node).is_some_and(|at| *at + HEARD > now)
+        self.last_seen.get(&node).is_some_and(|at| *at + HEARD > now)
     }
 
     /// The node's current generation; `None` if the node is not in the cluster.
@@ -185,12 +185,12 @@ impl Liveness {
             return life.generation != self.me.generation;
         }
         // A node that has just started may not know all its peers yet.
-        self.generation(life.node).map_or(!self.young, |known| known > life.generation)
+        self.generation(life.node).map_or(!self.starting_up, |known| known > life.generation)
     }
 
     /// Whether the incarnation is dead or has sent nothing for the duration `long`.
     pub(crate) fn is_silent(&self, life: Life, long: Duration, now: Instant) -> bool {
-        self.is_gone(life) || self.heard.get(&life.node).is_none_or(|at| *at + long <= now)
+        self.is_gone(life) || self.last_seen.get(&life.node).is_none_or(|at| *at + long <= now)
     }
 
     /// The reachable members that may join the slot's replica set, with the ring's choices first.
@@ -203,15 +203,15 @@ impl Liveness {
             }
         }
         let lives = nodes.into_iter().filter_map(|node| {
-            let life = self.linked_life(node)?;
+            let life = self.linked_incarnation(node)?;
             let heard = self.members.contains_key(&node) && !self.is_silent(life, HEARD, now);
             heard.then_some(life)
         });
         lives.collect()
     }
 
-    /// Whether this node is draining and no other member is reachable, as when the whole cluster shuts down. Then no slot changes
-    /// its term, so that each owner and its replica save the same one.
+    /// Whether this node is draining and no other member is reachable, as when the whole cluster shuts down. Then no
+    /// slot changes its term, so that each owner and its replica save the same one.
     pub(crate) fn is_stopping(&self, now: Instant) -> bool {
         self.is_draining() && !self.members.keys().any(|node| self.is_responsive(*node, now))
     }
@@ -220,9 +220,9 @@ impl Liveness {
         !self.members.contains_key(&self.me.node)
     }
 
-    pub(crate) fn has_told(&self, node: NodeId) -> bool {
+    pub(crate) fn has_sent_terms(&self, node: NodeId) -> bool {
         let complete = |(told, of): &(BTreeSet<(u8, u8)>, u8)| told.len() >= usize::from(*of) * usize::from(LANES);
-        self.told.get(&node).is_some_and(complete)
+        self.terms_received.get(&node).is_some_and(complete)
     }
 
     /// Whether every peer has sent its terms, or the wait for them has timed out.
@@ -237,7 +237,7 @@ impl Liveness {
 
     /// Whether this node has just started, and may not know all its peers yet.
     pub(crate) fn is_starting(&self) -> bool {
-        self.young
+        self.starting_up
     }
 
     #[cfg(test)]

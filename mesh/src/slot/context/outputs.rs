@@ -1,9 +1,11 @@
 //! The ordered queue of effects for the driver, and the messages that are held back to be sent as one.
 //!
-//! Acknowledgements, commit notices and lease updates are sent once per slot at the end of a turn. Gap notices (`room:gap`) are
-//! coalesced too: a merge may add hundreds of frames that members must not receive again, and one notice covers them all.
+//! Acknowledgements, commit notices and lease updates are sent once per slot at the end of a turn. Gap notices
+//! (`room:gap`) are coalesced too: a merge may add hundreds of frames that members must not receive again, and one
+//! notice covers them all.
 //!
-//! Invariants: a member receives a gap notice before any later frame of the room; a gap notice waits for one tick at most.
+//! Invariants: a member receives a gap notice before any later frame of the room; a gap notice waits for one tick at
+//! most.
 
 use std::{
     collections::{BTreeMap, BTreeSet, VecDeque},
@@ -80,7 +82,7 @@ impl Outputs {
         self.queue.is_empty()
     }
 
-    pub(crate) fn answer(&mut self, ask: Ask, answer: Answer) {
+    pub(crate) fn send_reply(&mut self, ask: Ask, answer: Answer) {
         self.push_back(Output::Answer { ask, answer });
     }
 
@@ -123,13 +125,13 @@ impl Outputs {
             self.gaps.insert(frame.room.clone(), (shards, Stamp { lineage: frame.lineage, n: frame.n }));
             return;
         }
-        self.tell_gap(&frame.room);
+        self.flush_gap(&frame.room);
         for shard in shards.iter() {
             self.push_back(Output::Deliver { shard, frame: frame.clone() });
         }
     }
 
-    pub(crate) fn gap_at(&mut self, room: &RoomKey, shards: Shards, stamp: Stamp) {
+    pub(crate) fn notify_gap_at(&mut self, room: &RoomKey, shards: Shards, stamp: Stamp) {
         self.gaps.remove(room);
         if room.room().is_empty() {
             return;
@@ -140,27 +142,27 @@ impl Outputs {
     }
 
     /// Sends the room's pending gap notice, which must precede the next event.
-    pub(crate) fn tell_gap(&mut self, room: &RoomKey) {
+    pub(crate) fn flush_gap(&mut self, room: &RoomKey) {
         // Fast path: there is almost never a pending notice.
         if !self.gaps.is_empty()
             && let Some((shards, stamp)) = self.gaps.remove(room)
         {
-            self.gap_at(room, shards, stamp);
+            self.notify_gap_at(room, shards, stamp);
         }
     }
 
     /// Sends all pending gap notices.
-    pub(super) fn tell_gaps(&mut self) {
+    pub(super) fn flush_gaps(&mut self) {
         for (room, (shards, stamp)) in std::mem::take(&mut self.gaps) {
-            self.gap_at(&room, shards, stamp);
+            self.notify_gap_at(&room, shards, stamp);
         }
     }
 
     /// Notifies the local members of `room` of a gap. A namespace-wide room (with an empty name) carries only volatile
     /// frames, so it never has a gap.
-    pub(crate) fn gap(&mut self, book: &Book, room: &RoomKey) {
+    pub(crate) fn notify_gap(&mut self, book: &Book, room: &RoomKey) {
         let facts = book.facts(room);
         let shards = book.rooms.get(room).map(|room| room.shards).unwrap_or_default();
-        self.gap_at(room, shards, Stamp { lineage: facts.lineage, n: facts.head });
+        self.notify_gap_at(room, shards, Stamp { lineage: facts.lineage, n: facts.head });
     }
 }

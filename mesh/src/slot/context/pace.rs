@@ -89,7 +89,7 @@ impl Pace {
 
     /// Whether the first frame of the tail may be committed: its offset is at most `upto`, and every subscriber's lane
     /// has capacity or the wait has timed out.
-    pub(crate) fn may_show(&mut self, number: u16, book: &Book, upto: u64, now_ms: u64) -> bool {
+    pub(crate) fn may_commit(&mut self, number: u16, book: &Book, upto: u64, now_ms: u64) -> bool {
         let Some(next) = book.tail.front().filter(|next| next.frame.n <= upto) else { return false };
         let mut nodes = book.rooms.get(&next.frame.room).into_iter().flat_map(|room| &room.nodes);
         let fits = nodes.all(|node| self.space(*node, number, book.tail_bytes()) > 0);
@@ -100,7 +100,8 @@ impl Pace {
         may
     }
 
-    /// Measures the lanes, and takes the waiting slots in the order of their turns, each with the round in which it last sent.
+    /// Measures the lanes, and takes the waiting slots in the order of their turns, each with the round in which it
+    /// last sent.
     pub(crate) fn begin_round(&mut self, queued: impl Fn(NodeId, u8) -> usize, now: Instant) -> Vec<(u16, u64)> {
         self.lanes.retain(|(node, lane), backlog| {
             backlog.bytes = queued(*node, *lane);

@@ -6,11 +6,11 @@ use std::time::Duration;
 #[derive(Debug, Default)]
 pub(crate) struct Stats {
     /// Publishes of other nodes that were accepted here.
-    pub(crate) released_for_peers: u64,
+    pub(crate) accepted_from_peers: u64,
     /// The number of volatile messages dropped for lack of a link or an owner.
-    pub(crate) unreached: u64,
+    pub(crate) undeliverable: u64,
     /// How long each slot that this node handed over could not commit.
-    pub(crate) freezes: Vec<Duration>,
+    pub(crate) handover_pauses: Vec<Duration>,
     pub(crate) progress: Progress,
 }
 

@@ -1,7 +1,7 @@
 //! The condition of this node's store and of its peers' stores: the source of backpressure and of store failover.
 //!
-//! The store accepts every append, so its queue is bounded here. As the queue fills, backfill slows down and stops, then the
-//! driver refuses publishes, and at the limit replicas stop acknowledging frames.
+//! The store accepts every append, so its queue is bounded here. As the queue fills, backfill slows down and stops,
+//! then the driver refuses publishes, and at the limit replicas stop acknowledging frames.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -65,8 +65,8 @@ impl Stores {
         (self.queued, self.queue_limit) = (queued, limit);
     }
 
-    /// Whether an owner may accept a publish. With an in-sync replica it goes on while its own store is unusable, as long as
-    /// the queue has room: the slot moves to the replica meanwhile.
+    /// Whether an owner may accept a publish. With an in-sync replica it goes on while its own store is unusable, as
+    /// long as the queue has room: the slot moves to the replica meanwhile.
     pub(crate) fn admits(&self, is_replicated: impl FnOnce() -> bool) -> Result<(), Refusal> {
         if self.admission != Err(Refusal::StorageFull) || !is_replicated() {
             return self.admission;
@@ -74,7 +74,8 @@ impl Stores {
         if self.is_backlogged() { Err(Refusal::BUSY) } else { Ok(()) }
     }
 
-    /// How many backfill requests may be in flight. Publishes are refused from half of the limit on, so backfill stays below that.
+    /// How many backfill requests may be in flight. Publishes are refused from half of the limit on, so backfill stays
+    /// below that.
     pub(crate) fn backfill_window(&self) -> usize {
         if self.admission.is_err() || self.queued > self.queue_limit / 4 {
             0

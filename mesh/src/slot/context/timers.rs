@@ -28,11 +28,11 @@ pub(crate) struct Timers {
     now_ms: u64,
     ticked: Option<Instant>,
     ticks: u32,
-    beat_at: Option<Instant>,
+    heartbeat_at: Option<Instant>,
     sweep_at: Option<Instant>,
     sweep_turn: u16,
     /// Slots that need the retry timer: a request waits for the owner, or an unused subscription will expire.
-    attention: BTreeSet<u16>,
+    retry_slots: BTreeSet<u16>,
 }
 
 /// A tick that has begun.
@@ -85,9 +85,9 @@ impl Timers {
     pub(crate) fn begin_tick(&mut self, now: Instant) -> Option<Tick> {
         let before = self.ticked.filter(|at| *at + TICK <= now)?;
         self.ticked = Some(now);
-        let heartbeat_due = self.beat_at.is_none_or(|at| at <= now);
+        let heartbeat_due = self.heartbeat_at.is_none_or(|at| at <= now);
         if heartbeat_due {
-            self.beat_at = Some(now + BEAT);
+            self.heartbeat_at = Some(now + BEAT);
         }
         Some(Tick { is_late: before + LATE < now, heartbeat_due })
     }
@@ -113,15 +113,15 @@ impl Timers {
 
     /// The slots that wait for a retry. Each holds its own deadline.
     pub(crate) fn retries(&self) -> impl Iterator<Item = u16> {
-        self.attention.iter().copied()
+        self.retry_slots.iter().copied()
     }
 
     pub(crate) fn add_retry(&mut self, slot: u16) {
-        self.attention.insert(slot);
+        self.retry_slots.insert(slot);
     }
 
     pub(crate) fn remove_retry(&mut self, slot: u16) {
-        self.attention.remove(&slot);
+        self.retry_slots.remove(&slot);
     }
 
     /// Schedules a sweep unless one is already scheduled.

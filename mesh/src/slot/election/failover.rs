@@ -29,7 +29,8 @@ const OWNER_LOST: Duration = Duration::from_secs(4);
 /// Ticks between the acks of an idle replica. A former owner replies to such an ack with the newer term.
 const ACK_TICKS: u32 = 50;
 
-/// The check of a slot that this node owns. Resends what has no reply, and starts a new lineage if no quorum can be reached.
+/// The check of a slot that this node owns. Resends what has no reply, and starts a new epoch if no quorum can be
+/// reached.
 pub(crate) fn check_owner(
     number: u16,
     terms: &mut Terms,
@@ -62,10 +63,10 @@ pub(crate) fn check_owner(
     }
     if let Some(mut owner) = Owner::of(number, terms, slots, cx) {
         if unmet {
-            owner.say_began();
+            owner.send_term_start();
         }
         if resends {
-            owner.send_tail();
+            owner.resend_tail();
         }
     }
     if term.triple.replica.is_none() {
@@ -76,10 +77,10 @@ pub(crate) fn check_owner(
         if nobody || since + VOTE_PATIENCE <= now {
             return Transition::NewLineage;
         }
-        terms.say_ask(number, cx);
+        terms.request_votes(number, cx);
         return Transition::Stay;
     }
-    terms.heal(number, cx);
+    terms.negotiate_merge(number, cx);
     // Check whether any other member is left to vote.
     let silent = |life: Life| life == cx.me() || cx.liveness.is_silent(life, VOTE_PATIENCE, now);
     if term.triple.quorum() > 1 && term.triple.members().all(silent) {
@@ -88,7 +89,8 @@ pub(crate) fn check_owner(
     Transition::Reconfigure
 }
 
-/// The check of a slot that this node replicates. While the owner is alive the backfill continues; after that the replica takes over.
+/// The check of a slot that this node replicates. While the owner is alive the backfill continues; after that the
+/// replica takes over.
 pub(crate) fn check_replica(
     number: u16,
     terms: &mut Terms,
@@ -104,25 +106,25 @@ pub(crate) fn check_replica(
         cx.outputs.schedule(Due::Ack, number);
     }
     if !copy.is_in_sync() {
-        backfill.continue_copy(number, terms, cx);
+        backfill.continue_backfill(number, terms, cx);
     }
     let Triple { owner, witness, .. } = term.triple;
     if !cx.liveness.is_silent(owner, OWNER_SILENT, now) {
         // Frames that only this disk has are sent to the owner first, so such a backfill cannot stay with the witness.
         let witness_serves = from_witness
-            && !backfill.has_past(number)
+            && !backfill.is_rewriting(number)
             && witness.is_some_and(|witness| !cx.liveness.is_silent(witness, OWNER_SILENT, now));
         if !witness_serves {
-            backfill.turn_to(number, Source::Owner, terms);
+            backfill.switch_source(number, Source::Owner, terms);
         }
-        backfill.bound_held(number, terms);
+        backfill.limit_rewrite_buffer(number, terms);
         backfill.retry_merge(number, terms, cx);
         if voted.is_some() {
-            terms.say_ask(number, cx);
+            terms.request_votes(number, cx);
         }
         return Transition::Stay;
     }
-    let helped = whole || seek_help(number, terms, backfill, now, cx);
+    let helped = whole || recover_from_witness(number, terms, backfill, now, cx);
     let helpless = !helped || witness.is_none_or(|witness| cx.liveness.is_gone(witness));
     let over = cx.liveness.is_silent(owner, OWNER_LOST, now);
     let unheard = voted.is_some_and(|(_, since)| since + VOTE_PATIENCE <= now);
@@ -130,7 +132,7 @@ pub(crate) fn check_replica(
         return Transition::NewLineage;
     }
     if voted.is_some() {
-        terms.say_ask(number, cx);
+        terms.request_votes(number, cx);
         return Transition::Stay;
     }
     if whole {
@@ -139,14 +141,20 @@ pub(crate) fn check_replica(
         // Prefer the witness as the new replica: its vote proves that it is alive.
         let replica = witness.filter(|witness| !cx.liveness.is_gone(*witness)).or_else(|| others().next());
         let spare = others().find(|life| Some(*life) != replica);
-        return terms.ask(number, Triple { owner: cx.me(), replica, witness: spare }, now, cx);
+        return terms.propose(number, Triple { owner: cx.me(), replica, witness: spare }, now, cx);
     }
     Transition::Stay
 }
 
 /// For an incomplete replica whose owner is silent: turns to the witness, which may hold a copy as the previous
 /// replica. Returns whether that can still succeed.
-fn seek_help(number: u16, terms: &mut Terms, backfill: &mut Backfill, now: Instant, cx: &mut Context) -> bool {
+fn recover_from_witness(
+    number: u16,
+    terms: &mut Terms,
+    backfill: &mut Backfill,
+    now: Instant,
+    cx: &mut Context,
+) -> bool {
     let Some(seat) = terms.get(number) else { return false };
     let Role::Copies(copy) = &seat.role else { return false };
     let (Triple { owner, witness, .. }, met, source) = (seat.term.triple, copy.met, copy.source);
@@ -159,9 +167,9 @@ fn seek_help(number: u16, terms: &mut Terms, backfill: &mut Backfill, now: Insta
         let others = cx.liveness.candidates(number, now);
         let spare = others.into_iter().find(|life| *life != owner && *life != witness);
         // A term with a witness needs a second vote, so this node enters no term yet.
-        let _ = terms.ask(number, Triple { owner: witness, replica: Some(cx.me()), witness: spare }, now, cx);
+        let _ = terms.propose(number, Triple { owner: witness, replica: Some(cx.me()), witness: spare }, now, cx);
     } else if lacks && source == Source::Owner {
-        backfill.turn_to(number, Source::Witness, terms);
+        backfill.switch_source(number, Source::Witness, terms);
     }
     !met || (lacks && source != Source::Nobody)
 }

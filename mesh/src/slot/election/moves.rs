@@ -1,7 +1,7 @@
 //! The owner's choice of the next replica set: it replaces failed members first, then moves the slot towards the ring.
 //!
-//! Invariants: a planned move starts only from a replica that is in sync or is leaving, and goes one step at a time: a new replica
-//! first, then the handover to it; at most [`MOVES_MAX`] planned backfills of a shard run at a time.
+//! Invariants: a planned move starts only from a replica that is in sync or is leaving, and goes one step at a time: a
+//! new replica first, then the handover to it; at most [`MOVES_MAX`] planned backfills of a shard run at a time.
 
 use std::{
     collections::BTreeSet,
@@ -71,7 +71,7 @@ impl Moves {
         now: Instant,
         cx: &Context,
     ) -> Option<Triple> {
-        match wanted(number, terms, now, cx)? {
+        match wanted_change(number, terms, now, cx)? {
             Change::Now(triple) => Some(triple),
             Change::Planned(triple) => self.admit(number).then_some(triple),
         }
@@ -95,7 +95,7 @@ fn handed_over(lead: &Lead, Triple { owner, replica, witness }: Triple) -> Optio
 }
 
 /// The replica set that the owner should propose, if it differs from the current one.
-fn wanted(number: u16, terms: &Terms, now: Instant, cx: &Context) -> Option<Change> {
+fn wanted_change(number: u16, terms: &Terms, now: Instant, cx: &Context) -> Option<Change> {
     let seat = terms.get(number)?;
     let (lead, triple @ Triple { owner, replica, witness }) = (seat.lead()?, seat.term.triple);
     if terms.rival(number).is_some() || (replica.is_none() && !cx.liveness.is_settled()) {

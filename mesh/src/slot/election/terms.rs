@@ -1,7 +1,7 @@
 //! The newest term of each slot that this node knows, with its vote and its role in it.
 //!
-//! [`Terms`] decides, and sends the messages of the election. A decision that changes this node's role is returned as a
-//! [`Transition`], because it affects the other components too.
+//! [`Terms`] decides, and sends the messages of the election. A decision that changes this node's role affects the
+//! other components too, so it is returned as a [`Transition`].
 
 use std::{
     collections::{BTreeMap, VecDeque},
@@ -27,17 +27,17 @@ pub(crate) use votes::Previous;
 #[derive(Debug)]
 pub(crate) struct Terms {
     /// Per slot: the newest known term, and this node's vote and role in it.
-    seats: BTreeMap<u16, Seat>,
+    states: BTreeMap<u16, Seat>,
     /// Per slot: the last term of each epoch that this node has left.
-    left: BTreeMap<u16, VecDeque<TermId>>,
+    left_epochs: BTreeMap<u16, VecDeque<TermId>>,
     /// Per slot: the term of a competing epoch, known until the two epochs merge.
-    foreign: BTreeMap<u16, Term>,
+    rivals: BTreeMap<u16, Term>,
     /// Slots that this node is handing over, each with the time at which it stopped committing.
-    sealed: BTreeMap<u16, Instant>,
+    handover_started: BTreeMap<u16, Instant>,
     /// A slot may have changed its owner since the last tick.
     owners_changed: bool,
-    /// The last lineage that this process created, or the random seed.
-    lineages: u64,
+    /// The last epoch that this process created, or the random seed.
+    lineage_counter: u64,
 }
 
 /// A step that `Slots` has to take in a slot as the result of a decision.
@@ -48,7 +48,7 @@ pub(crate) enum Transition {
     Stay,
     /// Enter this term, which exists.
     Enter(Term),
-    /// Become the owner of a new lineage, without votes.
+    /// Become the owner of a new epoch, without votes.
     NewLineage,
     /// The owner is healthy, and may change its replica set.
     Reconfigure,
@@ -61,33 +61,33 @@ pub(crate) enum Transition {
 impl Terms {
     pub(crate) fn new(seed: u64) -> Terms {
         Terms {
-            seats: BTreeMap::new(),
-            left: BTreeMap::new(),
-            foreign: BTreeMap::new(),
-            sealed: BTreeMap::new(),
+            states: BTreeMap::new(),
+            left_epochs: BTreeMap::new(),
+            rivals: BTreeMap::new(),
+            handover_started: BTreeMap::new(),
             owners_changed: false,
-            lineages: seed,
+            lineage_counter: seed,
         }
     }
 
     pub(crate) fn get(&self, number: u16) -> Option<&Seat> {
-        self.seats.get(&number)
+        self.states.get(&number)
     }
 
     pub(crate) fn get_mut(&mut self, number: u16) -> Option<&mut Seat> {
-        self.seats.get_mut(&number)
+        self.states.get_mut(&number)
     }
 
     pub(crate) fn contains(&self, number: u16) -> bool {
-        self.seats.contains_key(&number)
+        self.states.contains_key(&number)
     }
 
     pub(crate) fn is_empty(&self) -> bool {
-        self.seats.is_empty()
+        self.states.is_empty()
     }
 
     pub(crate) fn iter(&self) -> impl Iterator<Item = (&u16, &Seat)> {
-        self.seats.iter()
+        self.states.iter()
     }
 
     pub(crate) fn term(&self, number: u16) -> Option<Term> {
@@ -95,27 +95,27 @@ impl Terms {
     }
 
     /// The owner's state, if this node owns the slot.
-    pub(crate) fn lead(&self, number: u16) -> Option<&Lead> {
+    pub(crate) fn as_owner(&self, number: u16) -> Option<&Lead> {
         self.get(number)?.lead()
     }
 
-    pub(crate) fn lead_mut(&mut self, number: u16) -> Option<&mut Lead> {
+    pub(crate) fn as_owner_mut(&mut self, number: u16) -> Option<&mut Lead> {
         self.get_mut(number)?.lead_mut()
     }
 
     /// The owner's state of every slot that this node owns.
-    pub(crate) fn leads_mut(&mut self) -> impl Iterator<Item = &mut Lead> {
-        self.seats.values_mut().filter_map(Seat::lead_mut)
+    pub(crate) fn owned_mut(&mut self) -> impl Iterator<Item = &mut Lead> {
+        self.states.values_mut().filter_map(Seat::lead_mut)
     }
 
     /// The replica's state, if this node replicates the slot.
-    pub(crate) fn copy_mut(&mut self, number: u16) -> Option<&mut Copy> {
+    pub(crate) fn as_replica_mut(&mut self, number: u16) -> Option<&mut Copy> {
         self.get_mut(number)?.copy_mut()
     }
 
     /// Takes a role in a term, without a vote for the next one.
     pub(crate) fn assume(&mut self, number: u16, term: Term, role: Role) {
-        self.seats.insert(number, Seat::new(term, role));
+        self.states.insert(number, Seat::new(term, role));
     }
 
     pub(super) fn note_owner_changed(&mut self) {
@@ -174,20 +174,20 @@ impl Terms {
 
     /// Generates an epoch id that no other process generates: a random start, stepped by an odd constant (a full-period
     /// sequence).
-    pub(crate) fn mint_lineage(&mut self) -> u64 {
-        self.lineages = self.lineages.wrapping_add(0x9e37_79b9_7f4a_7c15);
-        self.lineages.max(1)
+    pub(crate) fn new_lineage_id(&mut self) -> u64 {
+        self.lineage_counter = self.lineage_counter.wrapping_add(0x9e37_79b9_7f4a_7c15);
+        self.lineage_counter.max(1)
     }
 
     /// Sends a node the term of the slot, if one is known.
     pub(crate) fn send_term(&self, number: u16, to: NodeId, cx: &mut Context) {
         if let Some(term) = self.term(number) {
-            cx.say_to(number, to, Say::Exists(term));
+            cx.send_term_message_to_node(number, to, Say::Exists(term));
         }
     }
 
     /// Notifies a peer that this node does not own the slot, and sends it the current term if one is known.
-    pub(crate) fn say_not_owner(&self, to: NodeId, number: u16, cx: &mut Context) {
+    pub(crate) fn send_not_owner(&self, to: NodeId, number: u16, cx: &mut Context) {
         self.send_term(number, to, cx);
         cx.send(to, number, Control::NotOwner { slot: number }.encode());
     }
@@ -195,29 +195,29 @@ impl Terms {
     /// Sends this node's term to an owner that the term does not name, because the named owner is gone. The new owner
     /// may be in another epoch. It replies with its term before any room data, so this node can decide whether to
     /// switch epochs before its members receive a frame.
-    pub(super) fn seek(&self, number: u16, owner: NodeId, cx: &mut Context) {
+    pub(super) fn check_owner_term(&self, number: u16, owner: NodeId, cx: &mut Context) {
         let known = self.term(number);
         if let Some(term) = known.filter(|term| term.triple.owner.node != owner) {
-            cx.say_to(number, owner, Say::Exists(term));
+            cx.send_term_message_to_node(number, owner, Say::Exists(term));
         }
     }
 
     /// Sends a peer the terms of the selected slots whose replica set includes this node.
-    pub(crate) fn say_terms(&mut self, node: NodeId, meant: impl Fn(u16) -> bool, cx: &mut Context) {
+    pub(crate) fn send_terms(&mut self, node: NodeId, meant: impl Fn(u16) -> bool, cx: &mut Context) {
         let me = cx.me();
         for (number, seat) in self.iter().filter(|(number, seat)| meant(**number) && seat.term.triple.has(me)) {
-            cx.say_to(*number, node, Say::Exists(seat.term));
+            cx.send_term_message_to_node(*number, node, Say::Exists(seat.term));
         }
         // The witness may have missed that it can drop its copy.
-        let witnessed = self.seats.iter_mut().filter(|(number, seat)| {
+        let witnessed = self.states.iter_mut().filter(|(number, seat)| {
             meant(**number) && seat.term.triple.witness.is_some_and(|witness| witness.node == node)
         });
         witnessed.filter_map(|(_, seat)| seat.copy_mut()).for_each(|copy| copy.told = false);
     }
 
     /// The lane to `node` dropped a frame: owners resend at the next tick, and replicas acknowledge again.
-    pub(crate) fn replicate_again(&mut self, node: NodeId, lane: u8) {
-        for (_, seat) in self.seats.iter_mut().filter(|(number, _)| lane_of(**number) == lane) {
+    pub(crate) fn handle_overflow(&mut self, node: NodeId, lane: u8) {
+        for (_, seat) in self.states.iter_mut().filter(|(number, _)| lane_of(**number) == lane) {
             let Triple { owner, replica, .. } = seat.term.triple;
             match &mut seat.role {
                 Role::Leads(lead) if replica.is_some_and(|replica| replica.node == node) => lead.frames_lost = true,

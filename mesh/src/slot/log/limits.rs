@@ -92,7 +92,8 @@ impl Limits {
         self.retention.as_ref().map_or_else(|| self.usual(), |retention| retention.keep(room))
     }
 
-    /// How long a publish waits for its acknowledgement. A large one gets a second more per MiB, to reach the owner and the replica.
+    /// How long a publish waits for its acknowledgement. A large one gets a second more per MiB, to reach the owner and
+    /// the replica.
     pub(crate) fn publish_timeout(&self, payload_bytes: usize) -> Duration {
         self.patience + Duration::from_secs(payload_bytes as u64 >> 20)
     }

@@ -1,4 +1,4 @@
-//! Frames that are republished in another lineage when two lineages merge.
+//! Frames that are republished in another epoch when two epochs merge.
 //!
 //! Such a frame has the merging node as its origin, and carries its first origin along for deduplication.
 

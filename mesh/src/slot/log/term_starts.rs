@@ -23,7 +23,8 @@ impl Starts {
         Starts(VecDeque::from([(0, term)]))
     }
 
-    /// A log that was read from disk: it is that of `lineage` up to offset `last`, in unknown terms, and unknown from there to `head`.
+    /// A log that was read from disk: it is that of `lineage` up to offset `last`, in unknown terms, and unknown from
+    /// there to `head`.
     pub(crate) fn stored(lineage: u64, last: u64, head: u64) -> Starts {
         let mut starts = Starts::new(TermId { number: 0, lineage });
         if head > last {

@@ -1,15 +1,13 @@
-//! Merges two epochs of one slot after a partition. One epoch wins, and the owner of the other sends it its frames and
-//! then steps down.
+//! Transfers the frames of one node to the owner of another epoch.
 //!
-//! The losing owner sends `Say::Yield`. The winner raises its term above the loser's, so that the loser can enter it,
-//! and replies with `Say::Welcome`. The loser then publishes its frames to the winner under a reserved origin: each
+//! After a partition, the owner of the losing epoch publishes its frames to the winner under a reserved origin: each
 //! once, in order, with its original time. Members on the winning side receive them as new messages. Members on the
-//! losing side are notified of the new epoch.
+//! losing side are notified of the new epoch. A node with old frames on its disk sends them to the owner in the same
+//! way.
 //!
 //! Invariants:
 //! - No node leaves an epoch while it holds frames that the other epoch lacks, including frames of earlier epochs.
 //! - An owner that is merging neither assigns offsets nor commits.
-//! - Both sides pick the same winner (`Term::outranks`), from the terms in the request and not from earlier messages.
 
 use std::collections::{BTreeMap, HashSet, VecDeque};
 
@@ -87,7 +85,8 @@ impl Merge {
         self.into
     }
 
-    /// Sends as many frames as the window allows, and reads the next page of the store. Returns whether the merge is complete.
+    /// Sends as many frames as the window allows, and reads the next page of the store. Returns whether the merge is
+    /// complete.
     pub(crate) fn advance(&mut self, number: u16, cx: &mut Context) -> bool {
         let to = self.into.triple.owner.node;
         let has_room = cx.pace.has_room(to, number);
@@ -109,7 +108,8 @@ impl Merge {
         self.after.is_none() && self.waiting.is_empty() && self.sent.is_empty()
     }
 
-    /// Resends the unacknowledged frames if nothing has moved since the last tick. Returns `false` if the target is gone.
+    /// Resends the unacknowledged frames if nothing has moved since the last tick. Returns `false` if the target is
+    /// gone.
     pub(crate) fn retry(&mut self, number: u16, cx: &mut Context) -> bool {
         let to = self.into.triple.owner;
         if cx.liveness.is_gone(to) {
@@ -147,7 +147,8 @@ impl Merge {
         };
 
         self.reading = false;
-        // A scan that failed is repeated at the next tick: the disk is forgotten afterwards, and may hold the last copy.
+        // A scan that failed is repeated at the next tick: the disk is forgotten afterwards, and may hold the last
+        // copy.
         if let Some(Scanned { frames, next }) = scanned {
             self.after = Some(next).filter(|next| *next != 0);
             let last = if next == 0 { inherited } else { Vec::new() };

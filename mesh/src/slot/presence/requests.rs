@@ -80,7 +80,8 @@ impl Presence {
         }
     }
 
-    /// Replies with the local list if this node owns the room or its list is complete, and otherwise requests it from the owner.
+    /// Replies with the local list if this node owns the room or its list is complete, and otherwise requests it from
+    /// the owner.
     fn request_roster(&mut self, room: &RoomKey, owner: Option<NodeId>, ask: Ask, cx: &mut Context) {
         let roster = self.roster(room);
         let followed = self.rolls.contains_key(room) && !roster.partial;
@@ -90,8 +91,8 @@ impl Presence {
                 let read = cx.outputs.fetch(from, Request::Presence { room: room.as_bytes() }.encode());
                 self.asked.insert(read, (room.clone(), ask));
             }
-            Some(_) if !followed => cx.outputs.answer(ask, Answer::Presence(Roster { partial: true, ..roster })),
-            Some(_) | None => cx.outputs.answer(ask, Answer::Presence(roster)),
+            Some(_) if !followed => cx.outputs.send_reply(ask, Answer::Presence(Roster { partial: true, ..roster })),
+            Some(_) | None => cx.outputs.send_reply(ask, Answer::Presence(roster)),
         }
     }
 
@@ -101,11 +102,11 @@ impl Presence {
         let Some((room, ask)) = self.asked.remove(&read) else { return };
         let known = || Roster { partial: true, ..self.roster(&room) };
         let roster = body.and_then(Roster::decode).unwrap_or_else(known);
-        cx.outputs.answer(ask, Answer::Presence(roster));
+        cx.outputs.send_reply(ask, Answer::Presence(roster));
     }
 
     /// Whether any presence list has a different owner than its slot.
-    pub(crate) fn is_misled(&self, owner_of: impl Fn(u16) -> Option<NodeId>) -> bool {
+    pub(crate) fn has_stale_owner(&self, owner_of: impl Fn(u16) -> Option<NodeId>) -> bool {
         let mut owners: BTreeMap<u16, Option<NodeId>> = BTreeMap::new();
         self.rolls.iter().any(|(room, roll)| {
             let owner = owners.entry(room.slot()).or_insert_with(|| owner_of(room.slot()));
@@ -216,7 +217,7 @@ impl Slots {
                     self.cx.outputs.extend(shards.iter().map(tell));
                 }
                 Effect::Proceed { room, join } => self.join(&room, join, now, now_ms),
-                Effect::Refuse { ask, why } => self.cx.outputs.answer(ask, Answer::Joined(Err(why))),
+                Effect::Refuse { ask, why } => self.cx.outputs.send_reply(ask, Answer::Joined(Err(why))),
             }
         }
     }

@@ -60,11 +60,15 @@ pub(crate) fn handle_digest(
             known
         }
         // The sender missed a change of owner, and would otherwise wait here forever.
-        Some(Slot::Follower(_)) => return terms.say_not_owner(from, number, cx),
+        Some(Slot::Follower(_)) => return terms.send_not_owner(from, number, cx),
         None => (0, 0),
     };
     if known != told {
-        tracing::warn!(node = %from, slot = number, "a node's room subscriptions do not match the owner's record; requesting that it resubscribe");
+        tracing::warn!(
+            node = %from,
+            slot = number,
+            "a node's room subscriptions do not match the owner's record; requesting that it resubscribe"
+        );
         cx.send(from, number, Control::InterestLost(number).encode());
     }
 }

@@ -22,7 +22,10 @@ use crate::{
 
 /// An open slot.
 #[derive(Debug)]
-#[expect(clippy::large_enum_variant, reason = "every message looks up its slot, and a pointer indirection costs more than the memory")]
+#[expect(
+    clippy::large_enum_variant,
+    reason = "every message looks up its slot, and a pointer indirection costs more than the memory"
+)]
 pub(crate) enum Slot {
     Owner(Book),
     Follower(Follower),
@@ -54,18 +57,18 @@ impl OpenSlots {
     }
 
     pub(crate) fn is_owned(&self, number: u16) -> bool {
-        self.book(number).is_some()
+        self.log(number).is_some()
     }
 
     /// The log of a slot that this node owns.
-    pub(crate) fn book(&self, number: u16) -> Option<&Book> {
+    pub(crate) fn log(&self, number: u16) -> Option<&Book> {
         match self.get(number)? {
             Slot::Owner(book) => Some(book),
             Slot::Follower(_) => None,
         }
     }
 
-    pub(crate) fn book_mut(&mut self, number: u16) -> Option<&mut Book> {
+    pub(crate) fn log_mut(&mut self, number: u16) -> Option<&mut Book> {
         match self.get_mut(number)? {
             Slot::Owner(book) => Some(book),
             Slot::Follower(_) => None,
@@ -73,7 +76,7 @@ impl OpenSlots {
     }
 
     /// The logs of all slots that this node owns.
-    pub(crate) fn books(&self) -> impl Iterator<Item = (u16, &Book)> {
+    pub(crate) fn logs(&self) -> impl Iterator<Item = (u16, &Book)> {
         self.iter().filter_map(|(number, slot)| match slot {
             Slot::Owner(book) => Some((*number, book)),
             Slot::Follower(_) => None,
@@ -81,14 +84,14 @@ impl OpenSlots {
     }
 
     /// The subscriptions in a slot that another node owns.
-    pub(crate) fn follower(&self, number: u16) -> Option<&Follower> {
+    pub(crate) fn subscriber(&self, number: u16) -> Option<&Follower> {
         match self.get(number)? {
             Slot::Follower(follower) => Some(follower),
             Slot::Owner(_) => None,
         }
     }
 
-    pub(crate) fn follower_mut(&mut self, number: u16) -> Option<&mut Follower> {
+    pub(crate) fn subscriber_mut(&mut self, number: u16) -> Option<&mut Follower> {
         match self.get_mut(number)? {
             Slot::Follower(follower) => Some(follower),
             Slot::Owner(_) => None,
@@ -96,7 +99,7 @@ impl OpenSlots {
     }
 
     /// The subscriptions in all slots that other nodes own.
-    pub(crate) fn followers(&self) -> impl Iterator<Item = (u16, &Follower)> {
+    pub(crate) fn subscribers(&self) -> impl Iterator<Item = (u16, &Follower)> {
         self.iter().filter_map(|(number, slot)| match slot {
             Slot::Follower(follower) => Some((*number, follower)),
             Slot::Owner(_) => None,
@@ -104,17 +107,17 @@ impl OpenSlots {
     }
 
     /// The subscription to a room.
-    pub(crate) fn followed(&mut self, room: &RoomKey) -> Option<&mut Followed> {
-        self.follower_mut(room.slot())?.room_mut(room)
+    pub(crate) fn subscription(&mut self, room: &RoomKey) -> Option<&mut Followed> {
+        self.subscriber_mut(room.slot())?.room_mut(room)
     }
 
     /// The owner of a slot, if that is another node and its link is up.
     pub(crate) fn reachable_owner(&self, number: u16, cx: &Context) -> Option<NodeId> {
-        self.follower(number)?.reachable(cx)
+        self.subscriber(number)?.reachable(cx)
     }
 
     /// The state and in-memory log of a room that this node owns, or subscribes to without a gap.
-    pub(crate) fn known(&self, room: &RoomKey) -> Option<(RoomFacts, &RoomLog)> {
+    pub(crate) fn room_view(&self, room: &RoomKey) -> Option<(RoomFacts, &RoomLog)> {
         static EMPTY: RoomLog = RoomLog::new();
         match self.get(room.slot())? {
             Slot::Owner(owner) => Some((owner.facts(room), owner.rooms.get(room).map_or(&EMPTY, |room| &room.log))),
@@ -157,10 +160,11 @@ impl OpenSlots {
         }
     }
 
-    /// Subscribes a peer to a room and sends it the room's position. Returns `false` if this node does not own the slot.
+    /// Subscribes a peer to a room and sends it the room's position. Returns `false` if this node does not own the
+    /// slot.
     pub(crate) fn subscribe(&mut self, node: NodeId, room: &RoomKey, cx: &mut Context) -> bool {
         let number = room.slot();
-        let Some(book) = self.book_mut(number) else { return false };
+        let Some(book) = self.log_mut(number) else { return false };
         let owned = book.room(room);
         if !owned.nodes.contains(&node) {
             owned.nodes.push(node);
@@ -173,7 +177,7 @@ impl OpenSlots {
 
     /// Ends a peer's subscription to a room.
     pub(crate) fn unsubscribe(&mut self, node: NodeId, room: &RoomKey, cx: &mut Context) {
-        if let Some(owned) = self.book_mut(room.slot()).and_then(|book| book.rooms.get_mut(room)) {
+        if let Some(owned) = self.log_mut(room.slot()).and_then(|book| book.rooms.get_mut(room)) {
             owned.nodes.retain(|have| *have != node);
             cx.outputs.schedule(Due::Leases, room.slot());
         }
@@ -190,7 +194,7 @@ impl OpenSlots {
     ) {
         for (number, slot) in self.0.iter_mut().filter(|(number, _)| meant(**number)) {
             if let Slot::Follower(follower) = slot {
-                follower.approach(node, terms.lineage_of(*number), now, cx);
+                follower.resync_with_owner(node, terms.lineage_of(*number), now, cx);
             }
         }
     }
@@ -208,7 +212,8 @@ impl OpenSlots {
         }
     }
 
-    /// A lane to `node` dropped a frame. In the slots of that lane, drops its subscriptions and schedules a resend of this node's.
+    /// A lane to `node` dropped a frame. In the slots of that lane, drops its subscriptions and schedules a resend of
+    /// this node's.
     pub(crate) fn handle_overflow(&mut self, node: NodeId, lane: u8, now: Instant, cx: &mut Context) {
         for (number, slot) in self.0.iter_mut().filter(|(number, _)| lane_of(**number) == lane) {
             match slot {
@@ -216,7 +221,7 @@ impl OpenSlots {
                     book.drop_node(node);
                     cx.outputs.schedule(Due::Leases, *number);
                 }
-                Slot::Follower(follower) if follower.is_waiting() => follower.say_again(node, now, cx),
+                Slot::Follower(follower) if follower.is_waiting() => follower.schedule_resend(node, now, cx),
                 Slot::Follower(_) => {}
             }
         }
@@ -244,15 +249,15 @@ impl OpenSlots {
         result: Result<Stamp, Refusal>,
         cx: &mut Context,
     ) {
-        if let Some(follower) = self.follower_mut(slot) {
+        if let Some(follower) = self.subscriber_mut(slot) {
             follower.handle_published(from, oseq, result, cx);
         }
     }
 
     /// Schedules a resend of everything that this node wants from `owner` in the slot.
-    pub(crate) fn say_again(&mut self, owner: NodeId, slot: u16, now: Instant, cx: &mut Context) {
-        if let Some(follower) = self.follower_mut(slot) {
-            follower.say_again(owner, now, cx);
+    pub(crate) fn schedule_resend(&mut self, owner: NodeId, slot: u16, now: Instant, cx: &mut Context) {
+        if let Some(follower) = self.subscriber_mut(slot) {
+            follower.schedule_resend(owner, now, cx);
         }
     }
 }

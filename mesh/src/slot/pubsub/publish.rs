@@ -1,4 +1,12 @@
-//! Publishing: appends a message to the log if this node owns the slot, and otherwise forwards it to the owner.
+//! One publish, from the request to the reply.
+//!
+//! 1. A node that does not own the slot forwards the publish, and resends it until the owner replies.
+//! 2. The owner drops a duplicate, and otherwise assigns the next offset and appends the frame to its uncommitted tail.
+//! 3. The owner sends the frame to its replica, which acknowledges it.
+//! 4. The owner commits the frame: it passes it to the subscribed nodes, the store and its own shards, and then replies
+//!    to the publisher.
+//!
+//! An owner without a replica skips step 3.
 //!
 //! Invariants:
 //! - A publish gets exactly one reply: its position or a refusal.
@@ -28,14 +36,6 @@ use crate::{
 /// which would drop frames and delay other rooms. It also limits the frames that a new owner inherits and that members
 /// would have to fetch.
 const WINDOW_BYTES: usize = 512 * 1024;
-
-/// The first publish sequence number (`oseq`) of an incarnation. An owner's reply names no incarnation, so a late reply
-/// to the previous one must not match a publish of this one. `generation` is the start time in milliseconds, and no
-/// shard publishes a thousand messages per millisecond, so the ranges do not overlap. The result fits the 40 bits that
-/// a merged frame has for it.
-pub(crate) fn count_from(generation: u64) -> u64 {
-    (generation % (1 << 29)) << 10
-}
 
 impl Slots {
     /// Publishes a message from this node. The reply is `Answer::Published`.
@@ -82,11 +82,11 @@ impl Slots {
         let seat = self.terms.get_mut(number);
         if let Some(lead) = seat.filter(|seat| seat.is_closed()).and_then(|seat| seat.lead_mut()) {
             if let Err((ask, refusal)) = lead.held.push(frame, ask, deadline) {
-                self.cx.outputs.answer(ask, refusal);
+                self.cx.outputs.send_reply(ask, refusal);
             }
             return;
         }
-        if let Some(follower) = self.slots.follower_mut(number) {
+        if let Some(follower) = self.slots.subscriber_mut(number) {
             return follower.forward(frame, ask, deadline, self.terms.lineage_of(number), now, &mut self.cx);
         }
         let waiter = Waiter::Here(ask, deadline);
@@ -109,12 +109,12 @@ impl Slots {
             // The origin resends the publish, to this node or to the next owner.
             return;
         }
-        let brings_news = origin.shard == MERGED && !frame.is_past();
+        let is_new_to_members = origin.shard == MERGED && !frame.is_past();
         let Some(verdict) = self.append(frame, false, now, now_ms) else {
-            return self.terms.say_not_owner(from, number, &mut self.cx);
+            return self.terms.send_not_owner(from, number, &mut self.cx);
         };
-        if let (true, Verdict::Kept(stamp)) = (brings_news, &verdict)
-            && let Some(lead) = self.terms.lead_mut(number)
+        if let (true, Verdict::Kept(stamp)) = (is_new_to_members, &verdict)
+            && let Some(lead) = self.terms.as_owner_mut(number)
             && lead.early.is_empty()
         {
             // Clients of the old owner already received this frame, and move here if that owner dies. Delay new joins
@@ -124,7 +124,7 @@ impl Slots {
         if matches!(verdict, Verdict::Early) {
             return self.cx.send(from, number, Control::Resend { slot: number }.encode());
         }
-        self.cx.stats.released_for_peers += u64::from(matches!(verdict, Verdict::Release(..) | Verdict::Kept(_)));
+        self.cx.stats.accepted_from_peers += u64::from(matches!(verdict, Verdict::Release(..) | Verdict::Kept(_)));
         let waiter = Waiter::There { node: from, shard: origin.shard, oseq: origin.oseq };
         if let Some(result) = self.perform(number, verdict, waiter, now_ms) {
             reply(number, waiter, result, &mut self.cx);
@@ -132,12 +132,12 @@ impl Slots {
     }
 
     /// Appends a publish to the log of a slot that this node owns, unless it is a duplicate or has to be refused.
-    pub(crate) fn append(&mut self, frame: Frame, is_new: bool, now: Instant, now_ms: u64) -> Option<Verdict> {
+    fn append(&mut self, frame: Frame, is_new: bool, now: Instant, now_ms: u64) -> Option<Verdict> {
         let number = frame.slot;
         let (storage, alone, remember) =
             (self.terms.storage_of(number, &self.cx), self.terms.is_alone(number), self.terms.contains(number));
         let rules = Rules { limits: &self.cx.config.limits, storage, alone, remember, now, now_ms };
-        Some(self.slots.book_mut(number)?.publish(frame, is_new, &rules))
+        Some(self.slots.log_mut(number)?.publish(frame, is_new, &rules))
     }
 
     /// Delivers or replicates a publish according to its outcome. Returns the reply if one is due now.
@@ -150,12 +150,12 @@ impl Slots {
     ) -> Option<Result<Stamp, Refusal>> {
         match verdict {
             Verdict::Release(frame, stamp) => {
-                hand_out(self.slots.book(number)?, &frame, || frame.encode(), &mut self.cx);
+                fan_out(self.slots.log(number)?, &frame, || frame.encode(), &mut self.cx);
                 Some(Ok(stamp))
             }
             Verdict::Kept(stamp) => {
-                self.slots.book_mut(number)?.wait(stamp.n, waiter);
-                self.owner(number)?.send_kept();
+                self.slots.log_mut(number)?.wait(stamp.n, waiter);
+                self.owner(number)?.replicate_tail();
                 if self.terms.is_alone(number) {
                     // Earlier frames are still in the tail, and there is no replica to ack them.
                     self.release_tail(number, now_ms);
@@ -163,7 +163,7 @@ impl Slots {
                 None
             }
             Verdict::Waits(stamp) => {
-                self.slots.book_mut(number)?.wait(stamp.n, waiter);
+                self.slots.log_mut(number)?.wait(stamp.n, waiter);
                 None
             }
             Verdict::Repeat(stamp) => Some(Ok(stamp)),
@@ -187,7 +187,7 @@ impl Slots {
         let term = seat.term;
         if term.id != id {
             // The sender is in another term. Send it the current one.
-            return self.cx.say(number, from, Say::Exists(term));
+            return self.cx.send_term_message(number, from, Say::Exists(term));
         }
         if let Role::Watches(kept) = &mut seat.role {
             // The previous replica can drop its copy once the new replica is in sync.
@@ -201,15 +201,15 @@ impl Slots {
         }
     }
 
-    /// Commits what it can, then sends the replica the frames that now fit into its window.
+    /// Commits the acknowledged frames, then sends the replica those that now fit into its window.
     pub(crate) fn flush(&mut self, number: u16, now_ms: u64) {
         self.release_tail(number, now_ms);
         if let Some(mut owner) = self.owner(number) {
-            owner.send_kept();
+            owner.replicate_tail();
         }
     }
 
-    /// Commits what the replica has acknowledged, then serves the reads that waited for that.
+    /// Commits the acknowledged frames, then serves the requests that were deferred until that commit.
     pub(crate) fn release_tail(&mut self, number: u16, now_ms: u64) {
         let Some(mut owner) = self.owner(number) else { return };
         if owner.commit(now_ms) {
@@ -230,17 +230,17 @@ impl Slots {
 
 impl Owner<'_> {
     /// Sends the replica the unsent frames of the tail, as far as the window and the lane allow.
-    pub(crate) fn send_kept(&mut self) {
-        let (number, Owner { seat, book, cx, .. }) = (self.number, self);
-        let term = seat.term;
-        let (Some(replica), Some(lead)) = (term.triple.replica, seat.lead_mut()) else { return };
+    pub(crate) fn replicate_tail(&mut self) {
+        let (number, Owner { state, log, cx, .. }) = (self.number, self);
+        let term = state.term;
+        let (Some(replica), Some(lead)) = (term.triple.replica, state.lead_mut()) else { return };
         if !cx.liveness.reaches(replica) {
             return;
         }
 
         let acked = lead.acked.unwrap_or(0);
-        let Some(window_end) = book.tail.front().map(|first| first.start + WINDOW_BYTES) else { return };
-        for tailed in book.behind(acked.max(lead.sent)).take_while(|tailed| tailed.start < window_end) {
+        let Some(window_end) = log.tail.front().map(|first| first.start + WINDOW_BYTES) else { return };
+        for tailed in log.behind(acked.max(lead.sent)).take_while(|tailed| tailed.start < window_end) {
             if !cx.pace.has_room(replica.node, number) {
                 return cx.pace.wait(number);
             }
@@ -252,39 +252,40 @@ impl Owner<'_> {
         }
     }
 
-    /// Records an acknowledgement of the current term. For one with the replica's offset, returns whether the replica has just caught up.
+    /// Records an acknowledgement in the current term. Returns `None` unless it carries the replica's offset, and
+    /// otherwise whether the replica has just come in sync.
     fn record_ack(&mut self, from: Life, n: Option<u64>, whole: bool) -> Option<bool> {
-        let (triple, lacks_quorum) = (self.seat.term.triple, self.seat.lacks_quorum());
-        let lead = self.seat.lead_mut()?;
+        let (triple, lacks_quorum) = (self.state.term.triple, self.state.lacks_quorum());
+        let lead = self.state.lead_mut()?;
         if triple.witness == Some(from) {
             lead.witness_met = true;
         }
         let n = n.filter(|_| triple.replica == Some(from))?;
-        lead.acked = lead.acked.max(Some(n.min(self.book.n)));
+        lead.acked = lead.acked.max(Some(n.min(self.log.n)));
         if !lacks_quorum {
             lead.unasked = None;
         }
         Some(!std::mem::replace(&mut lead.copied, whole) && whole)
     }
 
-    /// Commits the frames that the replica has acknowledged, as far as the lanes have space, and replies to their publishers.
-    /// Returns `false` if the slot is frozen, and commits nothing then.
-    pub(crate) fn commit(&mut self, now_ms: u64) -> bool {
-        let (number, Owner { seat, book, cx, .. }) = (self.number, self);
-        let (false, Some(lead)) = (seat.gives_way(), seat.lead()) else { return false };
-        let upto = if seat.is_alone() { u64::MAX } else { lead.acked.unwrap_or(0) };
-        let before = book.shown;
-        while cx.pace.may_show(number, book, upto, now_ms)
-            && let Some(tailed) = book.show_next(upto, &cx.config.limits, now_ms)
+    /// Commits the frames that the replica has acknowledged, as far as the lanes have space, and replies to their
+    /// publishers. Returns `false`, and commits nothing, during a handover, a merge or a recovery scan.
+    fn commit(&mut self, now_ms: u64) -> bool {
+        let (number, Owner { state, log, cx, .. }) = (self.number, self);
+        let (false, Some(lead)) = (state.gives_way(), state.lead()) else { return false };
+        let upto = if state.is_alone() { u64::MAX } else { lead.acked.unwrap_or(0) };
+        let before = log.shown;
+        while cx.pace.may_commit(number, log, upto, now_ms)
+            && let Some(tailed) = log.show_next(upto, &cx.config.limits, now_ms)
         {
             let bytes = || if tailed.keep.is_empty() { tailed.frame.encode() } else { plain(&tailed.keep) };
-            hand_out(book, &tailed.frame, bytes, cx);
+            fan_out(log, &tailed.frame, bytes, cx);
             let stamp = Stamp { lineage: tailed.frame.lineage, n: tailed.frame.n };
             for waiter in tailed.waiting {
                 reply(number, waiter, Ok(stamp), cx);
             }
         }
-        if book.shown != before {
+        if log.shown != before {
             cx.outputs.schedule(Due::Commit, number);
         }
         true
@@ -293,7 +294,7 @@ impl Owner<'_> {
 
 /// Passes a committed frame to the store, the subscribed nodes and the local shards with members. `bytes` is called
 /// only if the encoding is needed.
-fn hand_out(book: &Book, frame: &Arc<Frame>, bytes: impl FnOnce() -> Bytes, cx: &mut Context) {
+fn fan_out(book: &Book, frame: &Arc<Frame>, bytes: impl FnOnce() -> Bytes, cx: &mut Context) {
     let bytes = LazyCell::new(bytes);
 
     let (nodes, shards, delivered) = book
@@ -314,7 +315,7 @@ fn hand_out(book: &Book, frame: &Arc<Frame>, bytes: impl FnOnce() -> Bytes, cx: 
 /// Sends a publisher the result of its publish.
 fn reply(slot: u16, to: Waiter, result: Result<Stamp, Refusal>, cx: &mut Context) {
     match to {
-        Waiter::Here(ask, _) => cx.outputs.answer(ask, Answer::Published(result)),
+        Waiter::Here(ask, _) => cx.outputs.send_reply(ask, Answer::Published(result)),
         Waiter::There { node, shard, oseq } => {
             let reply = match result {
                 Ok(Stamp { lineage, n }) => Control::Published { slot, shard, oseq, lineage, n },
@@ -325,6 +326,14 @@ fn reply(slot: u16, to: Waiter, result: Result<Stamp, Refusal>, cx: &mut Context
     }
 }
 
+/// The first publish sequence number (`oseq`) of an incarnation. An owner's reply names no incarnation, so a late reply
+/// to the previous one must not match a publish of this one. `generation` is the start time in milliseconds, and no
+/// shard publishes a thousand messages per millisecond, so the ranges do not overlap. The result fits the 40 bits that
+/// a merged frame has for it.
+pub(crate) fn count_from(generation: u64) -> u64 {
+    (generation % (1 << 29)) << 10
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -333,6 +342,9 @@ mod tests {
     fn no_two_lives_near_each_other_count_alike() {
         let (life, next) = (1_798_010_035_283, 1_798_010_037_283);
         assert!(count_from(next) - count_from(life) >= 2_000_000, "two seconds at 1,000 publishes per millisecond");
-        assert!((0..40).all(|bit| count_from(1 << bit) < 1 << 39), "the rest of an incarnation's publishes must also fit in 40 bits");
+        assert!(
+            (0..40).all(|bit| count_from(1 << bit) < 1 << 39),
+            "the rest of an incarnation's publishes must also fit in 40 bits"
+        );
     }
 }

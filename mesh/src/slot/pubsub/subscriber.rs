@@ -77,7 +77,7 @@ impl Follower {
     }
 
     /// Whether local members receive the slot's frames from `owner`.
-    pub(crate) fn follows(&self, owner: Life) -> bool {
+    pub(crate) fn receives_from(&self, owner: Life) -> bool {
         let shown = |room: &Followed| room.lineage.is_some() && !room.shards.is_empty();
         self.owner == Some(owner.node) && self.rooms.values().any(shown)
     }
@@ -124,9 +124,9 @@ impl Follower {
         cx: &mut Context,
     ) {
         if let Err((ask, refusal)) = self.unanswered.push(frame, ask, deadline) {
-            return cx.outputs.answer(ask, refusal);
+            return cx.outputs.send_reply(ask, refusal);
         }
-        self.attend(now, cx);
+        self.schedule_retry(now, cx);
         let has_space = |owner: &NodeId| cx.pace.space(*owner, self.slot, self.unanswered.bytes()) > 0;
         let Some(owner) = self.reachable(cx).filter(has_space) else { return cx.pace.wait(self.slot) };
         if !self.again
@@ -147,7 +147,7 @@ impl Follower {
         if self.owner == Some(from)
             && let Some(ask) = self.unanswered.answered(oseq)
         {
-            cx.outputs.answer(ask, Answer::Published(result));
+            cx.outputs.send_reply(ask, Answer::Published(result));
         }
     }
 
@@ -174,15 +174,15 @@ impl Follower {
 
     /// Schedules all pending requests of the slot to be resent in order at the next retry, because the owner did not
     /// receive or accept one.
-    pub(crate) fn say_again(&mut self, owner: NodeId, now: Instant, cx: &mut Context) {
+    pub(crate) fn schedule_resend(&mut self, owner: NodeId, now: Instant, cx: &mut Context) {
         if self.owner == Some(owner) {
             self.again = true;
-            self.attend(now, cx);
+            self.schedule_retry(now, cx);
         }
     }
 
     /// Resends all of the slot's subscriptions and pending publishes, if `node` is its owner.
-    pub(crate) fn approach(&mut self, node: NodeId, lineage: u64, now: Instant, cx: &mut Context) {
+    pub(crate) fn resync_with_owner(&mut self, node: NodeId, lineage: u64, now: Instant, cx: &mut Context) {
         if self.owner != Some(node) {
             return;
         }
@@ -192,10 +192,10 @@ impl Follower {
         }
         self.break_streams();
         for room in self.rooms.keys().cloned().collect::<Vec<_>>() {
-            self.announce(&room, now, cx);
+            self.send_subscribe(&room, now, cx);
         }
         self.resend(true, lineage, now, cx);
-        self.attend(now, cx);
+        self.schedule_retry(now, cx);
     }
 
     /// The link to `node` is down. If that is the owner, every room has to be subscribed again.
@@ -204,7 +204,7 @@ impl Follower {
             self.break_streams();
         }
         if self.is_waiting() {
-            self.attend(now, cx);
+            self.schedule_retry(now, cx);
         }
     }
 
@@ -215,13 +215,13 @@ impl Follower {
     }
 
     /// Schedules a retry for a subscribed slot.
-    fn attend(&mut self, now: Instant, cx: &mut Context) {
+    fn schedule_retry(&mut self, now: Instant, cx: &mut Context) {
         self.retry_at.get_or_insert(now + RETRY);
         cx.timers.add_retry(self.slot);
     }
 
-    /// If the retry is due: times out requests, ends idle subscriptions and resends what has no reply. Returns the joins that
-    /// can proceed. The caller serves them, and then calls [`Follower::end_retry`].
+    /// If the retry is due: times out requests, ends idle subscriptions and resends what has no reply. Returns the
+    /// joins that can proceed. The caller serves them, and then calls [`Follower::end_retry`].
     pub(crate) fn retry(
         &mut self,
         lineage: u64,
@@ -232,8 +232,8 @@ impl Follower {
             return None;
         }
         self.retry_at = None;
-        for (ask, answer) in self.give_up(now) {
-            cx.outputs.answer(ask, answer);
+        for (ask, answer) in self.expire_requests(now) {
+            cx.outputs.send_reply(ask, answer);
         }
         for room in self.end_lingers(now) {
             if let Some(owner) = self.reachable(cx) {
@@ -242,7 +242,7 @@ impl Follower {
         }
         let all = std::mem::take(&mut self.again);
         for room in self.due_to_ask(all, now) {
-            self.announce(&room, now, cx);
+            self.send_subscribe(&room, now, cx);
         }
         self.resend(all, lineage, now, cx);
         let open = self.rooms.iter_mut().filter(|(_, room)| room.is_following());
@@ -252,12 +252,12 @@ impl Follower {
     /// Schedules another retry if the slot still has pending work.
     pub(crate) fn end_retry(&mut self, now: Instant, cx: &mut Context) {
         if self.is_waiting() || self.rooms.values().any(|room| room.linger_until.is_some()) {
-            self.attend(now, cx);
+            self.schedule_retry(now, cx);
         }
     }
 
     /// Removes the publishes and joins that have timed out, and returns their replies.
-    fn give_up(&mut self, now: Instant) -> Vec<(Ask, Answer)> {
+    fn expire_requests(&mut self, now: Instant) -> Vec<(Ask, Answer)> {
         let mut answers = self.unanswered.give_up(now);
         for room in self.rooms.values_mut() {
             let (over, waiting): (Vec<PendingJoin>, Vec<PendingJoin>) =

@@ -139,7 +139,8 @@ impl Queue {
         Some(unanswered.ask)
     }
 
-    /// Removes the oldest publishes whose deadlines passed, and returns their replies. Those behind a large publish wait as long as it does.
+    /// Removes the oldest publishes whose deadlines passed, and returns their replies. Those behind a large publish
+    /// wait as long as it does.
     pub(crate) fn give_up(&mut self, now: Instant) -> Vec<(Ask, Answer)> {
         let count = self.publishes.iter().take_while(|unanswered| unanswered.deadline <= now).count();
         self.bytes -= self.publishes.range(..count).map(Unanswered::bytes).sum::<usize>();

@@ -63,7 +63,7 @@ struct Lease {
 pub(crate) struct Leases {
     rooms: BTreeMap<RoomKey, Lease>,
     /// The `oseq` of the last volatile message that was routed through the owner.
-    by_owner: u64,
+    last_via_owner: u64,
 }
 
 /// The route of one volatile message.
@@ -82,7 +82,7 @@ impl Lease {
 
 impl Leases {
     /// Chooses the route of a local volatile message.
-    fn way(&mut self, frame: &Frame, now: Instant) -> Way {
+    fn route(&mut self, frame: &Frame, now: Instant) -> Way {
         match self.rooms.get_mut(&frame.room) {
             Some(lease) if now < lease.until => {
                 let renew = lease.renew_at <= now;
@@ -93,7 +93,7 @@ impl Leases {
             }
             Some(_) | None => {
                 self.rooms.remove(&frame.room);
-                self.by_owner = frame.origin.oseq;
+                self.last_via_owner = frame.origin.oseq;
                 Way::Owner
             }
         }
@@ -111,7 +111,7 @@ impl Leases {
         match self.rooms.get_mut(room) {
             Some(lease) if upto == UNASKED => lease.nodes = nodes,
             Some(lease) => *lease = Lease::new(nodes, now),
-            None if upto >= self.by_owner && !full => {
+            None if upto >= self.last_via_owner && !full => {
                 self.rooms.insert(room.clone(), Lease::new(nodes, now));
             }
             // A later message is still in flight to the owner, and its reply will carry another lease.
@@ -140,38 +140,38 @@ impl Slot {
         let number = frame.slot;
         let shown = Arc::new(Frame { term: NO_TERM, ..frame });
         match self {
-            Slot::Owner(book) => spread(book, &shown, None, cx),
+            Slot::Owner(book) => fan_out_volatile(book, &shown, None, cx),
             Slot::Follower(follower) => {
-                let (way, owner) = (follower.leases_mut().way(&shown, now), follower.owner());
+                let (way, owner) = (follower.leases_mut().route(&shown, now), follower.owner());
                 let shards = follower.rooms().get(&shown.room).map(|room| room.shards).unwrap_or_default();
                 cx.outputs.deliver(shards, &shown);
                 match way {
                     Way::Direct(nodes, renew) => {
-                        cx.toss_to(&nodes, &shown);
+                        cx.multicast_best_effort(&nodes, &shown);
                         if let (Some(owner), true) = (owner, renew) {
                             cx.send(owner, number, Control::LeaseAsk { room: shown.room.as_bytes() }.encode());
                         }
                     }
                     Way::Owner => {
                         let frame = Frame { term: 0, ..(*shown).clone() };
-                        cx.toss(owner, number, &frame.encode());
+                        cx.send_best_effort(owner, number, &frame.encode());
                     }
                 }
             }
         }
-        cx.outputs.answer(ask, Answer::Published(Ok(Stamp { lineage: 0, n: 0 })));
+        cx.outputs.send_reply(ask, Answer::Published(Ok(Stamp { lineage: 0, n: 0 })));
     }
 
     /// Handles a volatile message that a peer sent to this node as the owner: forwards it and grants a lease.
     pub(crate) fn relay_volatile(&mut self, from: NodeId, frame: Frame, terms: &Terms, now: Instant, cx: &mut Context) {
         let (number, oseq) = (frame.slot, frame.origin.oseq);
         let Slot::Owner(book) = self else {
-            cx.stats.unreached += 1;
+            cx.stats.undeliverable += 1;
             return terms.send_term(number, from, cx);
         };
-        cx.stats.released_for_peers += 1;
+        cx.stats.accepted_from_peers += 1;
         let shown = Arc::new(Frame { term: NO_TERM, ..frame });
-        spread(book, &shown, Some(from), cx);
+        fan_out_volatile(book, &shown, Some(from), cx);
         grant(book, from, &shown.room, oseq, now, cx);
     }
 
@@ -193,18 +193,18 @@ impl Slot {
 }
 
 /// On the owner: sends a volatile message to the local members and to all subscribed nodes except `without`.
-fn spread(book: &Book, frame: &Arc<Frame>, without: Option<NodeId>, cx: &mut Context) {
+fn fan_out_volatile(book: &Book, frame: &Arc<Frame>, without: Option<NodeId>, cx: &mut Context) {
     let Some(room) = book.rooms.get(&frame.room) else { return };
     let shards = room.shards;
     let nodes: Nodes = room.nodes.iter().copied().filter(|node| Some(*node) != without).collect();
-    cx.toss_to(&nodes, frame);
+    cx.multicast_best_effort(&nodes, frame);
     cx.outputs.deliver(shards, frame);
 }
 
 /// Handles a request to renew a lease.
 pub(crate) fn renew_lease(book: Option<&mut Book>, from: NodeId, room: &RoomKey, now: Instant, cx: &mut Context) {
     if !book.is_some_and(|book| grant(book, from, room, ALL, now, cx)) {
-        say_lease(from, room, ALL, &[], cx);
+        send_lease(from, room, ALL, &[], cx);
     }
 }
 
@@ -212,12 +212,12 @@ pub(crate) fn renew_lease(book: Option<&mut Book>, from: NodeId, room: &RoomKey,
 /// subscribers.
 fn grant(book: &mut Book, to: NodeId, room: &RoomKey, upto: u64, now: Instant, cx: &mut Context) -> bool {
     let Some(wanted) = book.grant_lease(room, to, now + KEEP, cx.config.node) else { return false };
-    say_lease(to, room, upto, &wanted, cx);
+    send_lease(to, room, upto, &wanted, cx);
     true
 }
 
 /// Sends a room's subscriber list to a lease holder. An empty list revokes the lease.
-fn say_lease(to: NodeId, room: &RoomKey, upto: u64, wanted: &[NodeId], cx: &mut Context) {
+fn send_lease(to: NodeId, room: &RoomKey, upto: u64, wanted: &[NodeId], cx: &mut Context) {
     let others = wanted.iter().filter(|node| **node != to);
     let nodes: Vec<u8> = others.flat_map(|node| node.0.to_be_bytes()).collect();
     let nodes = (!wanted.is_empty()).then_some(nodes.as_slice());
@@ -225,10 +225,10 @@ fn say_lease(to: NodeId, room: &RoomKey, upto: u64, wanted: &[NodeId], cx: &mut 
 }
 
 /// Sends lease holders the subscriber lists that changed in this turn.
-pub(crate) fn say_leases(book: &mut Book, cx: &mut Context) {
+pub(crate) fn send_lease_updates(book: &mut Book, cx: &mut Context) {
     for (room, wanted, lessees) in book.changed_leases(cx.config.node) {
         for (lessee, _) in lessees {
-            say_lease(lessee, &room, UNASKED, &wanted, cx);
+            send_lease(lessee, &room, UNASKED, &wanted, cx);
         }
     }
 }

@@ -33,14 +33,15 @@ pub(crate) enum Early {
 
 impl Owner<'_> {
     /// Whether this owner has yet to commit frames that an earlier owner may have committed.
-    fn inherits(&self) -> bool {
-        self.seat.lead().is_some_and(|lead| self.book.shown < lead.base)
+    fn has_uncommitted_inherited(&self) -> bool {
+        self.state.lead().is_some_and(|lead| self.log.shown < lead.base)
     }
 
-    /// Holds back a request while inherited frames are uncommitted, and returns whether it did. A full queue refuses the request.
+    /// Holds back a request while inherited frames are uncommitted, and returns whether it did. A full queue refuses
+    /// the request.
     pub(super) fn defer(&mut self, request: impl FnOnce() -> Early) -> bool {
-        let inherits = self.inherits();
-        let Some(lead) = self.seat.lead_mut().filter(|_| inherits) else { return false };
+        let inherits = self.has_uncommitted_inherited();
+        let Some(lead) = self.state.lead_mut().filter(|_| inherits) else { return false };
         if lead.early.len() < EARLY_MAX {
             lead.early.push(request());
         } else {
@@ -51,8 +52,8 @@ impl Owner<'_> {
 
     /// Takes the requests that were held back, if all inherited frames are committed.
     pub(crate) fn take_deferred(&mut self) -> Vec<Early> {
-        let is_ready = !self.inherits();
-        self.seat.lead_mut().filter(|_| is_ready).map(|lead| std::mem::take(&mut lead.early)).unwrap_or_default()
+        let is_ready = !self.has_uncommitted_inherited();
+        self.state.lead_mut().filter(|_| is_ready).map(|lead| std::mem::take(&mut lead.early)).unwrap_or_default()
     }
 }
 

@@ -1,7 +1,7 @@
 //! Joins and history reads that wait for the store or for the owner.
 //!
-//! Invariants: a failed read of a local client is retried until its deadline, because the slot may have a new owner in a moment; no
-//! read is in flight twice.
+//! Invariants: a failed read of a local client is retried until its deadline, because the slot may have a new owner in
+//! a moment; no read is in flight twice.
 
 use std::{collections::HashMap, time::Instant};
 
@@ -84,8 +84,8 @@ impl Asker {
     /// Replies to the requester that the owner is unavailable.
     pub(crate) fn refuse(self, outputs: &mut Outputs) {
         match self {
-            Asker::Join(join) => outputs.answer(join.ask, Answer::Joined(Err(UNREACHABLE))),
-            Asker::Page(page) => outputs.answer(page.ask, Answer::History(Err(UNREACHABLE))),
+            Asker::Join(join) => outputs.send_reply(join.ask, Answer::Joined(Err(UNREACHABLE))),
+            Asker::Page(page) => outputs.send_reply(page.ask, Answer::History(Err(UNREACHABLE))),
             Asker::Peer(request) => outputs.respond(request, Reply::Unavailable.encode()),
             Asker::Stream => {}
         }
@@ -118,7 +118,7 @@ pub(crate) struct Reads {
     /// By the id of their `Output::Read` or `Output::Fetch`.
     running: HashMap<u64, Reading>,
     /// Local joins and history requests that failed and are retried at the next tick.
-    unheard: Vec<(RoomKey, Asker)>,
+    retries: Vec<(RoomKey, Asker)>,
 }
 
 impl Reads {
@@ -137,12 +137,12 @@ impl Reads {
 
     /// Keeps a failed read for the next tick.
     pub(super) fn retry_later(&mut self, reading: &Reading) {
-        self.unheard.push((reading.room.clone(), reading.asker));
+        self.retries.push((reading.room.clone(), reading.asker));
     }
 
     /// Takes the reads that failed since the last tick.
     pub(crate) fn take_retries(&mut self) -> Vec<(RoomKey, Asker)> {
-        std::mem::take(&mut self.unheard)
+        std::mem::take(&mut self.retries)
     }
 
     /// Removes and returns the pending reads of a slot whose owner changed. The caller must restart them.
@@ -151,11 +151,11 @@ impl Reads {
     }
 
     /// Times out the local requests that wait for a read, or for a new owner to commit its inherited frames.
-    pub(crate) fn give_up(&mut self, terms: &mut Terms, now: Instant, outputs: &mut Outputs) {
+    pub(crate) fn expire(&mut self, terms: &mut Terms, now: Instant, outputs: &mut Outputs) {
         let is_late = |asker: Asker| asker.deadline().is_some_and(|until| until <= now);
         let mut askers: Vec<Asker> =
             self.take(|reading| is_late(reading.asker)).into_iter().map(|(_, asker)| asker).collect();
-        for lead in terms.leads_mut() {
+        for lead in terms.owned_mut() {
             lead.early.retain(|early| match early {
                 Early::Asked(_, asker) if is_late(*asker) => {
                     askers.push(*asker);

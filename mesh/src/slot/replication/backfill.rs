@@ -1,9 +1,10 @@
 //! Backfill: a replica fetches, page by page, the part of a slot's log that it lacks.
 //!
-//! It first fetches the rooms with their recent frames and the recent publishes, then the frames on disk after its own prefix of
-//! the log. Newer frames arrive in the lane meanwhile, so a page has to be right only for the moment in which it was made.
+//! It first fetches the rooms with their recent frames and the recent publishes, then the frames on disk after its own
+//! prefix of the log. Newer frames arrive in the lane meanwhile, so a page has to be right only for the moment in which
+//! it was made.
 //!
-//! Invariants: the replica requests pages only as fast as its store writes them (`stores`); a request that fails is repeated at
+//! Invariants: the replica requests pages only as fast as its store writes them; a request that fails is repeated at
 //! the next tick; the replica reports that it is in sync only after its store has confirmed the last page.
 
 use std::{collections::BTreeMap, sync::Arc, time::Instant};
@@ -44,7 +45,7 @@ pub(crate) struct Backfill {
     offers: BTreeMap<u16, Offer>,
     /// Slots for which this replica's disk may hold frames that the owner lacks. Each has the newly committed frames,
     /// which are buffered until that is resolved.
-    pasts: BTreeMap<u16, Vec<Arc<Frame>>>,
+    pending_rewrites: BTreeMap<u16, Vec<Arc<Frame>>>,
 }
 
 /// The node that a replica fetches its pages from.
@@ -60,7 +61,7 @@ impl Backfill {
     /// Starts the backfill when the owner of the term first contacts the replica. `at` is the owner's commit offset and
     /// the term of that frame. As in Raft's log matching, the replica keeps its log if it agrees at that offset, and
     /// otherwise starts an empty log after it.
-    pub(crate) fn begin_copy(
+    pub(crate) fn begin_backfill(
         &mut self,
         number: u16,
         term: TermId,
@@ -69,7 +70,7 @@ impl Backfill {
         terms: &mut Terms,
         cx: &mut Context,
     ) {
-        let Some(copy) = terms.copy_mut(number) else { return };
+        let Some(copy) = terms.as_replica_mut(number) else { return };
         (copy.met, copy.base) = (true, base.max(at.0));
         // The log may extend beyond that offset, but only in the owner's epoch.
         let goes_on = |book: &Book| book.starts.of(book.n).is_some_and(|last| last.lineage == term.lineage);
@@ -77,7 +78,7 @@ impl Backfill {
             |book: &Book| book.n >= at.0 && book.starts.of(at.0) == Some(at.1) && (book.n == at.0 || goes_on(book));
         if let Some(book) = copy.book.as_mut().filter(|book| agrees(book)) {
             let before = std::mem::replace(&mut book.term, term).lineage;
-            if !self.pasts.contains_key(&number) {
+            if !self.pending_rewrites.contains_key(&number) {
                 let complete = copy.hole == Hole::Closed && cx.disk.complete_log(number) == Some(before);
                 let hole = (!complete).then(|| cx.disk.prefix(number, before).unwrap_or(0));
                 cx.disk.mark(number, term.lineage, hole, &mut cx.outputs);
@@ -89,25 +90,26 @@ impl Backfill {
         } else {
             (copy.book, copy.whole, copy.fence) = (Some(Book::new(term, at.0, at.1)), false, at.0);
             copy.restart();
-            self.pasts.remove(&number);
+            self.pending_rewrites.remove(&number);
             if cx.disk.prefix(number, term.lineage).is_none() && cx.disk.holds(number) {
                 // The owner may lack some of these frames.
-                self.pasts.insert(number, Vec::new());
+                self.pending_rewrites.insert(number, Vec::new());
             } else if at.0 == 0 {
                 // The slot is new: all its frames arrive in the lane.
                 copy.hole = Hole::Closed;
                 cx.disk.mark(number, term.lineage, None, &mut cx.outputs);
             } else {
-                open_hole(number, terms, cx);
+                mark_disk_incomplete(number, terms, cx);
             }
         }
-        self.continue_copy(number, terms, cx);
-        self.ask_for_copies(terms, cx);
+        self.continue_backfill(number, terms, cx);
+        self.request_backfill_pages(terms, cx);
     }
 
-    /// Takes the next step of a replica that is not in sync: queues a request for a page, or has the store confirm the copy.
-    pub(crate) fn continue_copy(&mut self, number: u16, terms: &mut Terms, cx: &mut Context) {
-        let Some(copy) = terms.copy_mut(number).filter(|copy| copy.met) else { return };
+    /// Takes the next step of a replica that is not in sync: queues a request for a page, or has the store confirm the
+    /// copy.
+    pub(crate) fn continue_backfill(&mut self, number: u16, terms: &mut Terms, cx: &mut Context) {
+        let Some(copy) = terms.as_replica_mut(number).filter(|copy| copy.met) else { return };
         if let (Hole::Closed, false, Some(book)) = (&copy.hole, cx.disk.is_complete(number), &copy.book) {
             // The store has lost frames, so the backfill starts again.
             copy.fence = book.shown;
@@ -124,7 +126,7 @@ impl Backfill {
     }
 
     /// Sends requests for the waiting slots, as many as the store has room for.
-    pub(crate) fn ask_for_copies(&mut self, terms: &Terms, cx: &mut Context) {
+    pub(crate) fn request_backfill_pages(&mut self, terms: &Terms, cx: &mut Context) {
         while let Some(slot) = self.requests.next(cx.stores.backfill_window()) {
             let Some((from, page)) = self.next_page(slot, terms, cx).filter(|(from, _)| cx.liveness.is_linked(*from))
             else {
@@ -159,8 +161,8 @@ impl Backfill {
 
     /// Switches the backfill to another source, because the current one is unresponsive or refuses. An unfinished
     /// backfill starts again.
-    pub(crate) fn turn_to(&mut self, number: u16, source: Source, terms: &mut Terms) {
-        let Some(copy) = terms.copy_mut(number) else { return };
+    pub(crate) fn switch_source(&mut self, number: u16, source: Source, terms: &mut Terms) {
+        let Some(copy) = terms.as_replica_mut(number) else { return };
         if copy.source != source && copy.hole != Hole::Closed {
             copy.restart();
             self.requests.cancel(number);
@@ -170,7 +172,7 @@ impl Backfill {
     }
 
     /// Handles the reply to a backfill request. Returns `false` if `read` is not a backfill request.
-    pub(crate) fn handle_copied(
+    pub(crate) fn handle_backfill_reply(
         &mut self,
         read: u64,
         body: Option<&Bytes>,
@@ -188,21 +190,21 @@ impl Backfill {
         } else if let Some(page) = page() {
             self.handle_page(&request, page, now, terms, cx);
         } else if body.is_some_and(|body| body[..] == REFUSED)
-            && let Some(copy) = terms.copy_mut(number)
+            && let Some(copy) = terms.as_replica_mut(number)
         {
             if copy.source == Source::Witness {
                 copy.source = Source::Nobody;
-            } else if !self.pasts.contains_key(&number) {
-                self.turn_to(number, Source::Witness, terms);
+            } else if !self.pending_rewrites.contains_key(&number) {
+                self.switch_source(number, Source::Witness, terms);
             }
         }
-        self.ask_for_copies(terms, cx);
+        self.request_backfill_pages(terms, cx);
         true
     }
 
     fn handle_page(&mut self, request: &Running, page: Page, now: Instant, terms: &mut Terms, cx: &mut Context) {
         let (number, since) = (request.slot, backfill_since(request.slot, terms, cx));
-        let copy = terms.copy_mut(number);
+        let copy = terms.as_replica_mut(number);
         // The backfill may have started again meanwhile.
         let Some(copy) = copy.filter(|copy| copy.hole == request.hole) else { return };
         let Some(book) = &mut copy.book else { return };
@@ -232,13 +234,13 @@ impl Backfill {
             (Page::Rooms(_) | Page::Disk(_), _) => return,
         }
         cx.stats.progress.advance();
-        self.look_at_past(number, terms, cx);
-        self.continue_copy(number, terms, cx);
+        self.reconcile_disk(number, terms, cx);
+        self.continue_backfill(number, terms, cx);
     }
 
     /// Records the store's reply to [`Effect::Confirm`]. A confirmed replica reports that it is in sync.
     pub(crate) fn handle_confirmed(&mut self, slot: u16, id: u64, durable: bool, terms: &mut Terms, cx: &mut Context) {
-        let copy = terms.copy_mut(slot);
+        let copy = terms.as_replica_mut(slot);
         if let Some(copy) = copy.filter(|copy| copy.durability == Durability::Requested(id)) {
             copy.durability = if durable { Durability::Confirmed } else { Durability::Unknown };
             if durable {
@@ -246,7 +248,7 @@ impl Backfill {
             }
         }
         // The store has just emptied its queue.
-        self.ask_for_copies(terms, cx);
+        self.request_backfill_pages(terms, cx);
     }
 
     /// After the store has lost data, fetches every replicated slot again.
@@ -255,7 +257,7 @@ impl Backfill {
         let copies = terms.iter().filter(|(_, seat)| matches!(seat.role, Role::Copies(_)));
         for number in copies.map(|(number, _)| *number).collect::<Vec<_>>() {
             self.requests.cancel(number);
-            if let Some(copy) = terms.copy_mut(number)
+            if let Some(copy) = terms.as_replica_mut(number)
                 && let Some(book) = &copy.book
             {
                 // Frames that arrived in the lane may be lost too.
@@ -264,7 +266,7 @@ impl Backfill {
                     copy.restart();
                 }
             }
-            self.continue_copy(number, terms, cx);
+            self.continue_backfill(number, terms, cx);
             cx.outputs.schedule(Due::Ack, number);
         }
     }
@@ -275,13 +277,13 @@ impl Backfill {
         self.requests.cancel(number);
         if !is_replica {
             // The owner has the frames that were buffered here.
-            self.pasts.remove(&number);
+            self.pending_rewrites.remove(&number);
         }
     }
 }
 
 /// Marks a replica's disk as incomplete after its prefix of the log. This must precede the append of newer frames.
-fn open_hole(number: u16, terms: &Terms, cx: &mut Context) {
+fn mark_disk_incomplete(number: u16, terms: &Terms, cx: &mut Context) {
     if let Some(Seat { term, role: Role::Copies(_), .. }) = terms.get(number) {
         let prefix = cx.disk.prefix(number, term.id.lineage).unwrap_or(0);
         cx.disk.mark(number, term.id.lineage, Some(prefix), &mut cx.outputs);

@@ -1,7 +1,8 @@
-//! The replica's side of replication: it stores the owner's frames, acknowledges them, and commits them when the owner has.
+//! The replica's side of replication: it stores the owner's frames, acknowledges them, and commits them when the owner
+//! has.
 //!
-//! Invariants: frames arrive in the order of their offsets, in the lane in which the term began; an acknowledgement counts only in
-//! its own term, and one per turn covers all frames; the store receives committed frames only.
+//! Invariants: frames arrive in the order of their offsets, in the lane in which the term began; an acknowledgement
+//! counts only in its own term, and one per turn covers all frames; the store receives committed frames only.
 
 use std::time::Instant;
 
@@ -21,12 +22,13 @@ use crate::{
 };
 
 impl Seat {
-    /// The owner has announced its term. Schedules the acknowledgement, and returns whether this is a replica's first contact with it.
-    pub(crate) fn meet(&mut self, number: u16, from: Life, term: &Term, cx: &mut Context) -> bool {
+    /// The owner has announced its term. Schedules the acknowledgement, and returns whether this is a replica's first
+    /// contact with it.
+    pub(crate) fn handle_term_start(&mut self, number: u16, from: Life, term: &Term, cx: &mut Context) -> bool {
         let me = cx.me();
         if self.term != *term || term.triple.owner != from {
             let newer = self.term;
-            cx.say(number, from, Say::Exists(newer));
+            cx.send_term_message(number, from, Say::Exists(newer));
             return false;
         }
         if self.let_take_over(me) {
@@ -40,13 +42,13 @@ impl Seat {
     }
 
     /// On the replica: appends a frame from the owner and schedules an ack.
-    pub(crate) fn handle_keep(&mut self, from: NodeId, id: TermId, frame: Frame, bytes: Bytes, cx: &mut Context) {
+    pub(crate) fn handle_replicate(&mut self, from: NodeId, id: TermId, frame: Frame, bytes: Bytes, cx: &mut Context) {
         let number = frame.slot;
         let owner = self.term.triple.owner;
         if self.term.id != id || owner.node != from {
             if self.term.id.lineage == id.lineage && self.term.id.number > id.number {
                 let term = self.term;
-                cx.say_to(number, from, Say::Exists(term));
+                cx.send_term_message_to_node(number, from, Say::Exists(term));
             }
             return;
         }
@@ -67,7 +69,7 @@ impl Seat {
     }
 
     /// Commits this node's copy up to offset `n`, and writes those frames to the store.
-    pub(crate) fn note_shown(
+    pub(crate) fn commit_copy(
         &mut self,
         number: u16,
         n: u64,
@@ -98,9 +100,9 @@ impl Seat {
             Role::Leads(_) | Role::Watches(_) => (None, false, false),
         };
         let ack = Say::Ack { term: term.id, n, whole };
-        cx.say(number, term.triple.owner, ack);
+        cx.send_term_message(number, term.triple.owner, ack);
         if let (true, Some(witness)) = (tell, term.triple.witness) {
-            cx.say(number, witness, ack);
+            cx.send_term_message(number, witness, ack);
         }
     }
 }

@@ -140,7 +140,9 @@ fn the_cursor_of_an_answer_is_not_ahead_of_its_items() {
         Request::History { room: room.as_bytes(), after, upto, of, count, newest: true, size: 10, oldest_ms: 0 };
     let now_ms = world.now_ms;
     world.nodes[0].slots.handle_history_request(7, &request.encode());
-    let Some(Output::Read { read, upto, .. }) = world.nodes[0].slots.poll_output() else { panic!("no store read was requested") };
+    let Some(Output::Read { read, upto, .. }) = world.nodes[0].slots.poll_output() else {
+        panic!("no store read was requested")
+    };
     // Another message is published while the store is reading.
     let found = Found { frames: world.nodes[0].store.iter().filter(|f| f.n <= upto).cloned().collect(), more: false };
     publish_all(&mut world, &room, 4..5);
@@ -188,7 +190,10 @@ fn rooms_may_keep_more_or_less_than_others() {
     let page = Want::Page { limit: 100, since: None, reverse: false };
     let shown = |world: &mut World| rooms.each_ref().map(|room| world.history(0, room, page).frames.len());
     assert_eq!(shown(&mut world), [3, 0, 10]);
-    assert!(world.nodes[0].store.iter().all(|frame| frame.room != rooms[1]), "a room without history was written to the store");
+    assert!(
+        world.nodes[0].store.iter().all(|frame| frame.room != rooms[1]),
+        "a room without history was written to the store"
+    );
     world.pass(Duration::from_secs(70));
     assert_eq!(shown(&mut world), [0, 0, 10], "after a minute");
 }
@@ -245,7 +250,10 @@ fn whoever_was_acked_elsewhere_finds_the_message_on_every_node_that_reaches_the_
     world.perform(replica);
     world.carry((replica, 0));
     world.perform(0);
-    assert!(matches!(world.published(0, token), Some(Ok(_))), "the publish must be acked while it is still in flight to the third node");
+    assert!(
+        matches!(world.published(0, token), Some(Ok(_))),
+        "the publish must be acked while it is still in flight to the third node"
+    );
     // That node's memory holds enough frames for the page, but not the newest one.
     let page = Want::Page { limit: 2, since: None, reverse: false };
     assert_eq!(payloads(&world.history(watches, &room, page)), texts(1..3));

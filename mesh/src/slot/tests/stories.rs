@@ -345,7 +345,9 @@ fn an_owner_that_was_followed_does_not_say_that_nothing_is_missing_to_who_was_sh
     world.pass(Duration::from_millis(1_500));
     world.publish(1, &room, "elsewhere");
     world.settle();
-    let Some(Seen::Live(stamp, _)) = world.nodes[1].members[&room].seen.last().cloned() else { panic!("not delivered") };
+    let Some(Seen::Live(stamp, _)) = world.nodes[1].members[&room].seen.last().cloned() else {
+        panic!("not delivered")
+    };
     let asked = world.join(0, &room, Want::Since { after: stamp.n, lineage: Some(stamp.lineage) });
     world.settle();
     let Some(Answer::Joined(Ok(history))) = world.nodes[0].answers.remove(&asked) else { panic!("no answer") };
@@ -474,7 +476,11 @@ fn what_cannot_be_proved_complete_is_not_called_recovered() {
     assert_eq!(ask(0, Some(stamp.lineage)), (Some(false), texts(1..6)), "six messages, five retained");
     assert_eq!(ask(stamp.n, Some(stamp.lineage + 1)), (Some(false), texts(1..6)), "another epoch");
     assert_eq!(ask(stamp.n, None), (Some(false), texts(1..6)), "an epoch that was never issued");
-    assert_eq!(ask(stamp.n + 5, Some(stamp.lineage)), (Some(true), vec![]), "a client at the last offset has missed nothing");
+    assert_eq!(
+        ask(stamp.n + 5, Some(stamp.lineage)),
+        (Some(true), vec![]),
+        "a client at the last offset has missed nothing"
+    );
     assert_eq!(ask(999, Some(stamp.lineage)), (Some(false), texts(1..6)), "a position beyond the commit offset");
 }
 

@@ -193,7 +193,9 @@ fn describe(bytes: &Bytes) -> String {
         }
         Ok(LaneMessage::Control(Control::Slot { slot, say })) => {
             let words = match say {
-                Say::Ask { term, next } => format!("vote request in {} for {}", probe::in_short(&term), probe::in_short(&next)),
+                Say::Ask { term, next } => {
+                    format!("vote request in {} for {}", probe::in_short(&term), probe::in_short(&next))
+                }
                 Say::Exists(term) => format!("exists {}", probe::in_short(&term)),
                 Say::Began { term, from, stamped, base } => {
                     format!("began {} from {from} in {} base {base}", probe::in_short(&term), id(&stamped))
@@ -386,7 +388,8 @@ impl Storm {
                 }
             }
             if lives.len() < 2 {
-                self.judge.blame(format!("{key:?} at {place:x?} of room {room} was delivered while only {lives:?} hold it"));
+                self.judge
+                    .blame(format!("{key:?} at {place:x?} of room {room} was delivered while only {lives:?} hold it"));
             }
         }
     }

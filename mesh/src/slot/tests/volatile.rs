@@ -116,7 +116,11 @@ fn lessees_hear_who_comes_and_who_goes() {
     let before: Vec<usize> = (1..4).map(|node| frames(&world, node)).collect();
     volatile(&mut world, 0, &room, "nobody");
     let after: Vec<usize> = (1..4).map(|node| frames(&world, node)).collect();
-    assert_eq!(after, [before[0] + 1, before[1], before[2]], "without subscribers, only the owner receives the message");
+    assert_eq!(
+        after,
+        [before[0] + 1, before[1], before[2]],
+        "without subscribers, only the owner receives the message"
+    );
 }
 
 #[test]
@@ -206,10 +210,14 @@ fn leases_are_bounded_and_rooms_without_one_go_by_the_owner() {
         rooms.iter().for_each(|room| volatile(&mut world, 0, room, "x"));
     }
     assert!(rooms.iter().all(|room| world.live(2, room) == ["x", "x"]));
-    let Some(Slot::Follower(follower)) = world.nodes[0].slots.slots.get(room.slot()) else { panic!("not a subscriber") };
+    let Some(Slot::Follower(follower)) = world.nodes[0].slots.slots.get(room.slot()) else {
+        panic!("not a subscriber")
+    };
     assert_eq!(follower.leases().len(), 256);
     world.pass(Duration::from_secs(40));
-    let Some(Slot::Follower(follower)) = world.nodes[0].slots.slots.get(room.slot()) else { panic!("not a subscriber") };
+    let Some(Slot::Follower(follower)) = world.nodes[0].slots.slots.get(room.slot()) else {
+        panic!("not a subscriber")
+    };
     assert_eq!(follower.leases().len(), 0, "expired leases were not removed");
     let Some(Slot::Owner(book)) = world.nodes[1].slots.slots.get(room.slot()) else { panic!("not the owner") };
     assert!(book.leases.is_empty(), "the owner did not remove expired lease holders");

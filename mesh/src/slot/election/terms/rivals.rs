@@ -1,9 +1,10 @@
-//! Rival lineages: two owners of one slot agree on the lineage that continues.
+//! Rival epochs: two owners of one slot agree on the epoch that continues.
 //!
-//! The owner that gives way sends `Say::Yield`. The other raises its term above the first one's, so that every node can enter it, and
-//! replies with `Say::Welcome`. The first then sends it its frames ([`Merge`]) and steps down.
+//! The owner that gives way sends `Say::Yield`. The other raises its term above the first one's, so that every node can
+//! enter it, and replies with `Say::Welcome`. The first then sends it its frames ([`Merge`]) and steps down.
 //!
-//! Invariant: both owners rank the lineages alike (`Term::outranks`), by the terms in these messages and not by earlier ones.
+//! Invariant: both owners rank the epochs alike (`Term::outranks`), by the terms in these messages and not by earlier
+//! ones.
 
 use std::{collections::HashSet, time::Instant};
 
@@ -14,22 +15,22 @@ use crate::{
 };
 
 impl Terms {
-    /// The term of another lineage of the slot, if one is known.
+    /// The term of another epoch of the slot, if one is known.
     pub(crate) fn rival(&self, number: u16) -> Option<Term> {
-        self.foreign.get(&number).copied()
+        self.rivals.get(&number).copied()
     }
 
     /// On an owner that knows of a competing epoch: offers to yield if that epoch wins, and otherwise sends this term
     /// to its owner.
-    pub(crate) fn heal(&mut self, number: u16, cx: &mut Context) {
-        let (Some(seat), Some(foreign)) = (self.get(number), self.foreign.get(&number).copied()) else { return };
+    pub(crate) fn negotiate_merge(&mut self, number: u16, cx: &mut Context) {
+        let (Some(seat), Some(foreign)) = (self.get(number), self.rivals.get(&number).copied()) else { return };
         let term = seat.term;
         if cx.liveness.is_gone(foreign.triple.owner) {
-            self.foreign.remove(&number);
+            self.rivals.remove(&number);
         } else if seat.lead().is_some_and(|lead| lead.merge.is_none()) {
             let owner = foreign.triple.owner;
             let say = if foreign.outranks(&term) { Say::Yield { term } } else { Say::Exists(term) };
-            cx.say(number, owner, say);
+            cx.send_term_message(number, owner, say);
         }
     }
 
@@ -43,32 +44,32 @@ impl Terms {
         now: Instant,
         cx: &mut Context,
     ) -> Transition {
-        let Some(seat) = self.seats.get(&number) else { return Transition::Stay };
+        let Some(seat) = self.states.get(&number) else { return Transition::Stay };
         let (term, leads) = (seat.term, seat.lead().is_some_and(|lead| lead.merge.is_none()));
         if !leads || seat.is_handing_over() || theirs.id.lineage == term.id.lineage {
-            cx.say(number, from, Say::Exists(term));
+            cx.send_term_message(number, from, Say::Exists(term));
             return Transition::Stay;
         }
-        self.foreign.insert(number, *theirs);
+        self.rivals.insert(number, *theirs);
         if !term.outranks(theirs) || seat.lead().is_some_and(|lead| lead.recalls) {
             // The other owner repeats its offer.
             return Transition::Stay;
         }
         if term.id.number > theirs.id.number {
-            if let Some(lead) = self.lead_mut(number) {
+            if let Some(lead) = self.as_owner_mut(number) {
                 // The other epoch accepts no more writes, so this one no longer needs a quorum.
                 lead.unasked = None;
             }
-            let Some(book) = slots.book(number) else { return Transition::Stay };
+            let Some(book) = slots.log(number) else { return Transition::Stay };
             let known = book.starts.known(book.n);
-            cx.say(number, from, Say::Welcome { term, known });
+            cx.send_term_message(number, from, Say::Welcome { term, known });
             Transition::Stay
         } else {
-            self.ask_above(number, term.triple, theirs.id.number, now, cx)
+            self.propose_above(number, term.triple, theirs.id.number, now, cx)
         }
     }
 
-    /// The owner of the continuing lineage is ready for the frames of this one. Returns whether the merge has begun.
+    /// The owner of the continuing epoch is ready for the frames of this one. Returns whether the merge has begun.
     pub(crate) fn handle_welcome(
         &mut self,
         number: u16,
@@ -88,12 +89,12 @@ impl Terms {
         }
         // A frame keeps its `oseq` if the merge restarts with another target.
         let (named, fresh) = (lead.merge_base, cx.scans.merge_base(number));
-        if let Some(lead) = self.lead_mut(number) {
+        if let Some(lead) = self.as_owner_mut(number) {
             lead.merge_base = if named == 0 { fresh } else { named };
             lead.merge = Some(Merge::new(into, known, HashSet::new(), lead.merge_base));
         }
-        // A silent subscriber may already be in the other lineage, with clients that received frames of this one.
-        if let Some(book) = slots.book_mut(number)
+        // A silent subscriber may already be in the other epoch, with clients that received frames of this one.
+        if let Some(book) = slots.log_mut(number)
             && book.is_followed_by(|node| !cx.liveness.is_responsive(node, now))
         {
             book.part();

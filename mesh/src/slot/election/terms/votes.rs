@@ -1,6 +1,6 @@
 //! Votes: a node proposes the next term, a second member votes for it, and the others enter it when they learn of it.
 //!
-//! Invariants: those of [`Seat`]. Every step is one of `mesh/model/src/rules.rs` (`propose`, `vote`, `enter`, `begin`, `fork`).
+//! These steps maintain the invariants of [`Seat`]. Each has a counterpart in the model that `mesh/model` checks.
 
 use std::time::Instant;
 
@@ -22,21 +22,21 @@ const LEFT_MAX: usize = 8;
 pub(crate) struct Previous {
     pub(crate) role: Option<Role>,
     /// The next term follows it directly.
-    pub(crate) follows: bool,
-    /// The term, if its lineage ends here.
+    pub(crate) is_parent: bool,
+    /// The term, if its epoch ends here.
     pub(crate) ended: Option<Term>,
     /// This node goes from replica to witness under the same owner, and keeps its copy for now.
-    pub(crate) keeps: bool,
+    pub(crate) keeps_copy: bool,
 }
 
 impl Terms {
     /// Proposes the next term with this replica set. The proposal counts as this node's vote.
-    pub(crate) fn ask(&mut self, number: u16, triple: Triple, now: Instant, cx: &mut Context) -> Transition {
-        self.ask_above(number, triple, 0, now, cx)
+    pub(crate) fn propose(&mut self, number: u16, triple: Triple, now: Instant, cx: &mut Context) -> Transition {
+        self.propose_above(number, triple, 0, now, cx)
     }
 
     /// Proposes the next term with this replica set and a number greater than `above`.
-    pub(super) fn ask_above(
+    pub(super) fn propose_above(
         &mut self,
         number: u16,
         triple: Triple,
@@ -51,16 +51,16 @@ impl Terms {
         if seat.term.triple.quorum() == 1 {
             return Transition::Enter(next);
         }
-        self.say_ask(number, cx);
+        self.request_votes(number, cx);
         Transition::Stay
     }
 
     /// Sends this node's proposal to the other members of the current term.
-    pub(crate) fn say_ask(&self, number: u16, cx: &mut Context) {
+    pub(crate) fn request_votes(&self, number: u16, cx: &mut Context) {
         let me = cx.me();
         let Some((term, Some((next, _)))) = self.get(number).map(|seat| (seat.term, seat.voted)) else { return };
         for member in term.triple.members().filter(|member| *member != me) {
-            cx.say(number, member, Say::Ask { term, next });
+            cx.send_term_message(number, member, Say::Ask { term, next });
         }
     }
 
@@ -74,7 +74,7 @@ impl Terms {
         }
         if next.parent != term.id {
             // The proposal is based on an earlier term, or is for the term that this node is already in.
-            cx.say(number, from, Say::Exists(term));
+            cx.send_term_message(number, from, Say::Exists(term));
             return false;
         }
         let kept = seat.kept().is_some();
@@ -88,7 +88,7 @@ impl Terms {
 
     /// Handles a term that a peer reported. A newer term of the same epoch is entered. A term of another epoch is
     /// entered only if this node has no frames to lose, or its owner has already moved there.
-    pub(crate) fn hear(
+    pub(crate) fn observe_term(
         &mut self,
         number: u16,
         from: Life,
@@ -97,19 +97,19 @@ impl Terms {
         now: Instant,
         cx: &mut Context,
     ) -> Transition {
-        self.note_apart(number, from, &term, now);
-        let known = self.seats.get(&number).is_some_and(|seat| seat.term == term);
+        self.note_other_epoch(number, from, &term, now);
+        let known = self.states.get(&number).is_some_and(|seat| seat.term == term);
         if known && term.triple.owner == from && !term.triple.has(cx.me()) {
             // The owner repeats its term, so it may not know yet that this node has joined its epoch.
-            cx.say(number, from, Say::Exists(term));
+            cx.send_term_message(number, from, Say::Exists(term));
             return Transition::Stay;
         }
-        let enters = match self.seats.get(&number) {
+        let enters = match self.states.get(&number) {
             None => true,
             Some(seat) if seat.term.id.lineage == term.id.lineage => {
-                if self.foreign.get(&number).is_some_and(|foreign| foreign.triple.owner == from) {
+                if self.rivals.get(&number).is_some_and(|foreign| foreign.triple.owner == from) {
                     // The competing owner has joined this epoch.
-                    self.foreign.remove(&number);
+                    self.rivals.remove(&number);
                 }
                 term.id.number > seat.term.id.number
             }
@@ -121,12 +121,12 @@ impl Terms {
                 let orphaned = gone && mine.triple.replica == Some(from);
                 match seat.role {
                     Role::Leads(Lead { merge: Some(ref merge), .. }) if merge.is_led_elsewhere(&term) => {
-                        // The merge starts again, from its first frame, with the new owner of that lineage.
-                        self.foreign.insert(number, term);
+                        // The merge starts again, from its first frame, with the new owner of that epoch.
+                        self.rivals.insert(number, term);
                         return Transition::AbortMerge;
                     }
                     Role::Leads(_) => {
-                        if let Some(book) = slots.book_mut(number)
+                        if let Some(book) = slots.log_mut(number)
                             && book.is_followed_by(|node| node == from.node)
                         {
                             // That subscriber's members continue in another epoch with the frames that they received
@@ -134,15 +134,15 @@ impl Terms {
                             book.part();
                         }
                         if term.triple.owner == from {
-                            self.foreign.insert(number, term);
+                            self.rivals.insert(number, term);
                             return Transition::Stay;
                         }
-                        if self.foreign.get(&number).is_some_and(|foreign| foreign.triple.owner == from) {
+                        if self.rivals.get(&number).is_some_and(|foreign| foreign.triple.owner == from) {
                             // The competing owner has stepped down and joined the epoch that it now reports.
-                            self.foreign.remove(&number);
+                            self.rivals.remove(&number);
                         }
                         // The sender may be looking for the slot's owner because its own is gone.
-                        cx.say(number, from, Say::Exists(mine));
+                        cx.send_term_message(number, from, Say::Exists(mine));
                         return Transition::Stay;
                     }
                     // A replica's frames must not be lost. If their owner is gone, the replica takes over and merges
@@ -154,10 +154,10 @@ impl Terms {
                     // Local members may have received frames that the other epoch lacks. They switch only after the
                     // merge.
                     Role::Watches(None)
-                        if slots.follower(number).is_some_and(|slot| slot.follows(mine.triple.owner)) =>
+                        if slots.subscriber(number).is_some_and(|slot| slot.receives_from(mine.triple.owner)) =>
                     {
                         if term.outranks(&mine) {
-                            self.foreign.insert(number, term);
+                            self.rivals.insert(number, term);
                         }
                         false
                     }
@@ -170,7 +170,7 @@ impl Terms {
 
     /// Records whether the sender is a replica or witness in another epoch. Such a node would not replicate for this
     /// owner, and its own owner may not have been reached yet.
-    fn note_apart(&mut self, number: u16, from: Life, theirs: &Term, now: Instant) {
+    fn note_other_epoch(&mut self, number: u16, from: Life, theirs: &Term, now: Instant) {
         let Some(seat) = self.get_mut(number) else { return };
         let is_ours = seat.term.id.lineage == theirs.id.lineage;
         let Some(lead) = seat.lead_mut() else { return };
@@ -183,38 +183,39 @@ impl Terms {
 
     /// Leaves the current term of a slot for `next`. The caller must then [`assume`](Terms::assume) a role in `next`.
     pub(crate) fn leave(&mut self, number: u16, next: &Term, me: Life) -> Previous {
-        let old = self.seats.remove(&number);
-        let follows = old.as_ref().is_some_and(|seat| seat.term.id == next.parent);
+        let old = self.states.remove(&number);
+        let is_parent = old.as_ref().is_some_and(|seat| seat.term.id == next.parent);
         let ended = old.as_ref().map(|seat| seat.term).filter(|term| term.id.lineage != next.id.lineage);
-        let sealed = old.as_ref().filter(|_| follows).and_then(Seat::handed_over_since);
-        self.sealed.remove(&number);
-        self.sealed.extend(sealed.map(|since| (number, since)));
+        let sealed = old.as_ref().filter(|_| is_parent).and_then(Seat::handed_over_since);
+        self.handover_started.remove(&number);
+        self.handover_started.extend(sealed.map(|since| (number, since)));
         let copied = old.as_ref().filter(|seat| seat.term.triple.owner == next.triple.owner).map(|seat| &seat.role);
-        let keeps = next.triple.witness == Some(me) && matches!(copied, Some(Role::Copies(_)));
-        self.foreign.remove(&number);
+        let keeps_copy = next.triple.witness == Some(me) && matches!(copied, Some(Role::Copies(_)));
+        self.rivals.remove(&number);
         if let Some(ended) = ended {
             self.note_left(number, ended.id);
         }
-        Previous { role: old.map(|seat| seat.role), follows, ended, keeps }
+        Previous { role: old.map(|seat| seat.role), is_parent, ended, keeps_copy }
     }
 
-    /// Leaves the current term for the first one of a new lineage, whose number is above `saved` and every other known one.
-    /// Returns that term, the members whose quorum it needs before it takes publishes, and the role that this node had.
-    pub(crate) fn fork(
+    /// Leaves the current term for the first one of a new epoch, whose number is above `saved` and every other known
+    /// one. Returns that term, the members whose quorum it needs before it takes publishes, and the role that this node
+    /// had.
+    pub(crate) fn leave_for_new_lineage(
         &mut self,
         number: u16,
         saved: Option<u32>,
         wanted: Triple,
         cx: &Context,
     ) -> (Term, Option<Triple>, Option<Role>) {
-        let before = self.seats.remove(&number);
+        let before = self.states.remove(&number);
         if let Some(seat) = &before {
             self.note_left(number, seat.term.id);
         }
-        let foreign = self.foreign.get(&number).map(|term| term.id.number);
+        let foreign = self.rivals.get(&number).map(|term| term.id.number);
 
         let above = before.as_ref().map(|seat| seat.term.id.number).max(foreign).max(saved).unwrap_or(0);
-        let id = TermId { number: above + 1, lineage: self.mint_lineage() };
+        let id = TermId { number: above + 1, lineage: self.new_lineage_id() };
         // If a competing epoch exists, one of the two must merge into the other. Recruit no replica until then.
         let alone = Triple { owner: cx.me(), replica: None, witness: None };
         let apart = before.as_ref().and_then(|seat| seat.lead()?.apart);
@@ -226,22 +227,23 @@ impl Terms {
         (term, unasked, before.map(|seat| seat.role))
     }
 
-    /// The next owner has accepted this node as its replica. If this node handed the slot over, records how long it was frozen.
+    /// The next owner has accepted this node as its replica. If this node handed the slot over, records how long it was
+    /// frozen.
     pub(crate) fn end_handover(&mut self, number: u16, now: Instant, cx: &mut Context) {
-        if let Some(since) = self.sealed.remove(&number) {
-            cx.stats.freezes.push(now.saturating_duration_since(since));
+        if let Some(since) = self.handover_started.remove(&number) {
+            cx.stats.handover_pauses.push(now.saturating_duration_since(since));
         }
     }
 
     /// Whether this node left the epoch of `id` in that term or a later one. It never returns, because it could then
     /// vote twice in a term.
     fn has_left(&self, number: u16, id: TermId) -> bool {
-        let left = self.left.get(&number).into_iter().flatten();
+        let left = self.left_epochs.get(&number).into_iter().flatten();
         left.into_iter().any(|left| left.lineage == id.lineage && id.number <= left.number)
     }
 
     fn note_left(&mut self, number: u16, id: TermId) {
-        let left = self.left.entry(number).or_default();
+        let left = self.left_epochs.entry(number).or_default();
         left.retain(|other| other.lineage != id.lineage);
         left.push_back(id);
         if left.len() > LEFT_MAX {

@@ -62,7 +62,8 @@ impl Book {
         });
     }
 
-    /// Records a lease of `room` for `to`, and returns the nodes that subscribe to the room. Without any there is no lease.
+    /// Records a lease of `room` for `to`, and returns the nodes that subscribe to the room. Without any there is no
+    /// lease.
     pub(crate) fn grant_lease(&mut self, room: &RoomKey, to: NodeId, until: Instant, me: NodeId) -> Option<Nodes> {
         let wanted = Some(self.wanted_by(room, me)).filter(|wanted| !wanted.is_empty())?;
         let granted = self.leases.entry(room.clone());

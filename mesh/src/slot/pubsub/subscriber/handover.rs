@@ -22,7 +22,7 @@ pub(crate) struct Leftovers {
     pub(crate) missed: Vec<(Shards, Arc<Frame>)>,
     /// Rooms whose members have to be notified of a gap.
     pub(crate) lost: Vec<RoomKey>,
-    pub(crate) unanswered: Queue,
+    pub(crate) pending: Queue,
     pub(crate) joins: Vec<(RoomKey, PendingJoin)>,
 }
 
@@ -42,7 +42,7 @@ impl Follower {
         follower
     }
 
-    /// Moves this node's members into the log of a slot that it now owns. `forks` means that a new lineage begins.
+    /// Moves this node's members into the log of a slot that it now owns. `forks` means that a new epoch begins.
     pub(crate) fn into_owner(self, book: &mut Book, forks: bool) -> Leftovers {
         let (mut missed, mut lost, mut joins) = (Vec::new(), Vec::new(), Vec::new());
         let lineage = book.term.lineage;
@@ -65,6 +65,6 @@ impl Follower {
                 lost.push(key);
             }
         }
-        Leftovers { missed, lost, unanswered: self.unanswered, joins }
+        Leftovers { missed, lost, pending: self.unanswered, joins }
     }
 }

@@ -35,7 +35,8 @@ pub(crate) enum Subscribed {
 }
 
 impl Follower {
-    /// Subscribes to `room` for a join. Returns whether the join can be served now; otherwise it waits here for the owner.
+    /// Subscribes to `room` for a join. Returns whether the join can be served now; otherwise it waits here for the
+    /// owner.
     pub(crate) fn admit(&mut self, room: &RoomKey, join: PendingJoin, now: Instant, cx: &mut Context) -> bool {
         let followed = self.rooms.entry(room.clone()).or_insert_with(Followed::new);
         followed.linger_until = None;
@@ -56,17 +57,17 @@ impl Follower {
             followed.stream = Stream::Asking { asked_at: None, whole: true };
         }
         if checks || (followed.lineage.is_none() && followed.joins.is_empty()) {
-            self.announce(room, now, cx);
+            self.send_subscribe(room, now, cx);
         }
         if let Some(followed) = self.rooms.get_mut(room) {
             join.checked |= followed.was_asked_at(now);
             followed.joins.push(join);
         }
-        self.attend(now, cx);
+        self.schedule_retry(now, cx);
     }
 
     /// Sends the owner a subscription request for `room`.
-    pub(crate) fn announce(&mut self, room: &RoomKey, now: Instant, cx: &mut Context) {
+    pub(crate) fn send_subscribe(&mut self, room: &RoomKey, now: Instant, cx: &mut Context) {
         let Some(owner) = self.reachable(cx) else { return };
         if let Some(Followed { stream: Stream::Asking { asked_at, .. }, .. }) = self.rooms.get_mut(room) {
             *asked_at = Some(now);
@@ -75,7 +76,7 @@ impl Follower {
     }
 
     /// Handles the owner's reply to a subscription, which gives the position at which the stream of `room` starts.
-    pub(crate) fn handle_interest_ack(
+    pub(crate) fn handle_subscribe_ack(
         &mut self,
         from: NodeId,
         room: &RoomKey,
@@ -113,13 +114,13 @@ impl Follower {
         followed.last = if known == Some(facts.lineage) { followed.last } else { facts.last };
         followed.stream = Stream::Following;
         if known.is_some_and(|known| known != facts.lineage) {
-            cx.outputs.gap_at(room, followed.shards, Stamp { lineage: facts.lineage, n: facts.head });
+            cx.outputs.notify_gap_at(room, followed.shards, Stamp { lineage: facts.lineage, n: facts.head });
         }
         Some(Subscribed::Open(std::mem::take(&mut followed.joins)))
     }
 
     /// On a subscriber: handles a committed frame from the owner.
-    pub(crate) fn handle_stamped(&mut self, from: NodeId, frame: &Arc<Frame>, now: Instant, cx: &mut Context) {
+    pub(crate) fn handle_committed_frame(&mut self, from: NodeId, frame: &Arc<Frame>, now: Instant, cx: &mut Context) {
         if self.owner != Some(from) {
             return;
         }
@@ -128,7 +129,7 @@ impl Follower {
             Stream::Asking { whole: false, .. } => {}
             Stream::Filling { held, .. } => {
                 if !held.push(frame.clone()) {
-                    self.ask_again_now(&frame.room, now, cx);
+                    self.resubscribe_now(&frame.room, now, cx);
                 }
             }
             Stream::Following | Stream::Asking { whole: true, .. } => match followed.accept(frame, &cx.config.limits) {
@@ -137,20 +138,20 @@ impl Follower {
                     cx.outputs.deliver(shards, frame);
                 }
                 Accepted::Repeat => {}
-                Accepted::Gap => self.ask_again_now(&frame.room, now, cx),
+                Accepted::Gap => self.resubscribe_now(&frame.room, now, cx),
             },
         }
     }
 
     /// Resubscribes at once after a gap in the stream of `room`, to learn the room's position.
-    fn ask_again_now(&mut self, room: &RoomKey, now: Instant, cx: &mut Context) {
-        self.ask_again(room);
-        self.announce(room, now, cx);
-        self.attend(now, cx);
+    fn resubscribe_now(&mut self, room: &RoomKey, now: Instant, cx: &mut Context) {
+        self.mark_for_resubscribe(room);
+        self.send_subscribe(room, now, cx);
+        self.schedule_retry(now, cx);
     }
 
     /// Marks the stream of `room` as broken. The next retry subscribes again.
-    pub(crate) fn ask_again(&mut self, room: &RoomKey) {
+    pub(crate) fn mark_for_resubscribe(&mut self, room: &RoomKey) {
         if let Some(followed) = self.rooms.get_mut(room) {
             followed.stream = Stream::Asking { asked_at: None, whole: false };
         }
@@ -158,7 +159,7 @@ impl Follower {
 
     /// Delivers the missing frames that the owner returned, then the buffered ones. Waiting joins continue at the next
     /// retry.
-    pub(crate) fn handle_filled(
+    pub(crate) fn handle_missing_frames(
         &mut self,
         room: &RoomKey,
         read: u64,
@@ -172,7 +173,7 @@ impl Follower {
             return;
         }
         if followed.lineage != Some(facts.lineage) {
-            return self.ask_again(room);
+            return self.mark_for_resubscribe(room);
         }
         let (upto, held) = (*upto, std::mem::take(held));
         let shards = followed.shards;
@@ -198,12 +199,12 @@ impl Follower {
         for new in news {
             match new {
                 Ok(frame) => cx.outputs.deliver(shards, &frame),
-                Err(n) => cx.outputs.gap_at(room, shards, Stamp { lineage: facts.lineage, n }),
+                Err(n) => cx.outputs.notify_gap_at(room, shards, Stamp { lineage: facts.lineage, n }),
             }
         }
         if broken {
             // The buffered frames have a gap too. Resubscribe to fetch it.
-            self.ask_again(room);
+            self.mark_for_resubscribe(room);
         }
     }
 
@@ -213,7 +214,7 @@ impl Follower {
         room.shards.remove(shard);
         if room.shards.is_empty() {
             room.linger_until = Some(now + cx.config.limits.linger);
-            self.attend(now, cx);
+            self.schedule_retry(now, cx);
         }
     }
 }

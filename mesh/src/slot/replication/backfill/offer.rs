@@ -46,7 +46,7 @@ impl Backfill {
         self.offers.remove(&number);
     }
 
-    /// Ignores the reply to the slot's request, because this node starts a new lineage.
+    /// Ignores the reply to the slot's request, because this node starts a new epoch.
     pub(crate) fn cancel_request(&mut self, number: u16) {
         self.requests.cancel(number);
     }
@@ -57,7 +57,7 @@ impl Backfill {
     }
 
     /// Advances the offer of a slot that another node owns, if the disk has frames of it.
-    pub(crate) fn tend_offer(&mut self, number: u16, owner: Life, now: Instant, terms: &mut Terms, cx: &mut Context) {
+    pub(crate) fn tick_offer(&mut self, number: u16, owner: Life, now: Instant, terms: &mut Terms, cx: &mut Context) {
         if !cx.disk.holds(number) {
             return;
         }

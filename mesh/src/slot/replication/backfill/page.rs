@@ -66,7 +66,8 @@ pub(super) struct PageRequest {
 }
 
 impl PageRequest {
-    /// Layout: `fence u64 | number u32 | lineage u64`, then `1 u8, key`, `2 u8, n u64`, `3 u8` or `4 u8, since u64, key`.
+    /// Layout: `fence u64 | number u32 | lineage u64`, then `1 u8, key`, `2 u8, n u64`, `3 u8` or `4 u8, since u64,
+    /// key`.
     pub(super) fn encode(&self) -> Bytes {
         let (fence, stamped) = self.fence;
         let mut out = BytesMut::new();
@@ -162,7 +163,8 @@ impl RoomsPage {
     /// The part of a slot's log that a graceful shutdown saves. It has no frames, because the disk has those.
     pub(crate) fn summary(book: &Book) -> RoomsPage {
         let mut page = RoomsPage::first(book);
-        // Publishers restart too, perhaps with a lower generation, so single publishes are saved and no high-water marks.
+        // Publishers restart too, perhaps with a lower generation, so single publishes are saved and no high-water
+        // marks.
         let is_recent = |(_, stamp): &(Origin, Stamp)| stamp.lineage != 0 && stamp.n + SAVED_PUBLISHES > book.shown;
         page.again.extend(page.published.drain(..).filter(is_recent));
         let rooms = book.rooms.iter().filter(|(_, room)| room.last > book.watermark || room.newest_ms > 0);
@@ -241,9 +243,10 @@ impl RoomsPage {
         }
     }
 
-    /// Layout, big-endian: `1 u8 | watermark u64 | more (len u16, key) | count u32 × (first n u64, term u32, lineage u64) |
-    /// twice (count u32 × (node u16, shard u8, generation u64, oseq u64, lineage u64, n u64)) | count u32 × (room (len u16),
-    /// id (len u8), lineage u64, n u64) | rooms to the end: key (len u16), last u64, newest_ms u64, count u32 × (len u32, frame)`.
+    /// Layout, big-endian: `1 u8 | watermark u64 | more (len u16, key) | count u32 × (first n u64, term u32, lineage
+    /// u64) | twice (count u32 × (node u16, shard u8, generation u64, oseq u64, lineage u64, n u64)) | count u32 ×
+    /// (room (len u16), id (len u8), lineage u64, n u64) | rooms to the end: key (len u16), last u64, newest_ms u64,
+    /// count u32 × (len u32, frame)`.
     pub(crate) fn encode(&self) -> Bytes {
         let mut out = BytesMut::new();
         out.put_u8(1);

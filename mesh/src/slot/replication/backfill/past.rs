@@ -14,7 +14,7 @@ use std::{collections::HashSet, sync::Arc};
 
 use bytes::Bytes;
 
-use super::{Backfill, backfill_since, open_hole};
+use super::{Backfill, backfill_since, mark_disk_incomplete};
 use crate::{
     slot::{
         context::Context,
@@ -43,18 +43,18 @@ impl Hole {
 impl Backfill {
     /// Reconciles this disk's old frames with the owner, after the replica has all rooms and before it fetches the
     /// stored frames.
-    pub(super) fn look_at_past(&mut self, number: u16, terms: &mut Terms, cx: &mut Context) {
+    pub(super) fn reconcile_disk(&mut self, number: u16, terms: &mut Terms, cx: &mut Context) {
         let is_due =
             |copy: &&mut Copy| copy.met && copy.brings.is_none() && matches!(copy.hole, Hole::Disk(0) | Hole::Brought);
-        let copy = terms.copy_mut(number).filter(is_due);
-        let (Some(copy), true) = (copy, self.pasts.contains_key(&number)) else { return };
+        let copy = terms.as_replica_mut(number).filter(is_due);
+        let (Some(copy), true) = (copy, self.pending_rewrites.contains_key(&number)) else { return };
         let Some(book) = &copy.book else { return };
         if copy.source != Source::Owner {
-            return self.write_anew(number, terms, cx);
+            return self.rewrite_disk(number, terms, cx);
         }
         let known = book.starts.known(book.n);
         if cx.disk.adopt(number, book.term.lineage, &known, &mut cx.outputs) {
-            return self.end_past(number, terms, cx);
+            return self.finish_reconcile(number, terms, cx);
         }
         if copy.hole == Hole::Disk(0) && !book.starts.know_all(book.n) {
             (copy.hole, copy.places) = (Hole::Compared(0), HashSet::new());
@@ -72,7 +72,7 @@ impl Backfill {
     }
 
     /// The merge that this node runs in the slot, in any role.
-    pub(crate) fn merging<'a>(&'a mut self, number: u16, terms: &'a mut Terms) -> Option<&'a mut Merge> {
+    pub(crate) fn merge_mut<'a>(&'a mut self, number: u16, terms: &'a mut Terms) -> Option<&'a mut Merge> {
         match &mut terms.get_mut(number)?.role {
             Role::Leads(lead) => lead.merge.as_mut(),
             Role::Copies(copy) => copy.brings.as_deref_mut(),
@@ -80,28 +80,29 @@ impl Backfill {
         }
     }
 
-    /// Takes the next step in the merge of a slot that another node owns. When it is complete, the disk forgets the slot.
+    /// Takes the next step in the merge of a slot that another node owns. When it is complete, the disk forgets the
+    /// slot.
     pub(crate) fn continue_merge(&mut self, number: u16, terms: &mut Terms, cx: &mut Context) {
-        if self.merging(number, terms).is_some_and(|merge| merge.advance(number, cx)) {
-            self.write_anew(number, terms, cx);
+        if self.merge_mut(number, terms).is_some_and(|merge| merge.advance(number, cx)) {
+            self.rewrite_disk(number, terms, cx);
         }
     }
 
     /// Like [`Backfill::continue_merge`], but first resends frames that may have been lost.
     pub(crate) fn retry_merge(&mut self, number: u16, terms: &mut Terms, cx: &mut Context) {
-        if self.merging(number, terms).is_some_and(|merge| merge.retry(number, cx)) {
+        if self.merge_mut(number, terms).is_some_and(|merge| merge.retry(number, cx)) {
             self.continue_merge(number, terms, cx);
         }
     }
 
     /// Whether this replica's disk may have frames of the slot that the owner lacks.
-    pub(crate) fn has_past(&self, number: u16) -> bool {
-        self.pasts.contains_key(&number)
+    pub(crate) fn is_rewriting(&self, number: u16) -> bool {
+        self.pending_rewrites.contains_key(&number)
     }
 
     /// Writes a committed frame to the store, or holds it back while the disk may have frames that the owner lacks.
     pub(crate) fn store(&mut self, number: u16, frame: Arc<Frame>, keep: &Bytes, cx: &mut Context) {
-        match self.pasts.get_mut(&number) {
+        match self.pending_rewrites.get_mut(&number) {
             Some(held) => held.push(frame),
             None => cx.disk.append(frame, plain(keep), &mut cx.outputs),
         }
@@ -109,35 +110,35 @@ impl Backfill {
 
     /// Deletes the slot from this disk once the owner has all its frames. A replica then writes the owner's log
     /// instead.
-    fn write_anew(&mut self, number: u16, terms: &mut Terms, cx: &mut Context) {
+    fn rewrite_disk(&mut self, number: u16, terms: &mut Terms, cx: &mut Context) {
         cx.disk.forget(number, &mut cx.outputs);
         self.offers.remove(&number);
-        self.end_past(number, terms, cx);
+        self.finish_reconcile(number, terms, cx);
     }
 
     /// Ends the reconciliation: the disk now has only frames of the owner's log. A replica writes the buffered frames
     /// and fetches the rest.
-    fn end_past(&mut self, number: u16, terms: &mut Terms, cx: &mut Context) {
-        let held = self.pasts.remove(&number).unwrap_or_default();
-        open_hole(number, terms, cx);
+    fn finish_reconcile(&mut self, number: u16, terms: &mut Terms, cx: &mut Context) {
+        let held = self.pending_rewrites.remove(&number).unwrap_or_default();
+        mark_disk_incomplete(number, terms, cx);
         for frame in held {
             let bytes = frame.encode();
             cx.disk.append(frame, bytes, &mut cx.outputs);
         }
         let since = backfill_since(number, terms, cx);
-        if let Some(copy) = terms.copy_mut(number) {
+        if let Some(copy) = terms.as_replica_mut(number) {
             (copy.hole, copy.brings) = (Hole::Disk(since), None);
-            self.continue_copy(number, terms, cx);
-            self.ask_for_copies(terms, cx);
+            self.continue_backfill(number, terms, cx);
+            self.request_backfill_pages(terms, cx);
         }
     }
 
     /// Drops the buffered frames if they exceed the limits, and extends the backfill to cover them.
-    pub(crate) fn bound_held(&mut self, number: u16, terms: &mut Terms) {
-        let Some(held) = self.pasts.get_mut(&number) else { return };
+    pub(crate) fn limit_rewrite_buffer(&mut self, number: u16, terms: &mut Terms) {
+        let Some(held) = self.pending_rewrites.get_mut(&number) else { return };
         let bytes: usize = held.iter().map(|frame| frame.payload.len()).sum();
         if (held.len() > HELD_MAX || bytes > HELD_BYTES_MAX)
-            && let Some(copy) = terms.copy_mut(number)
+            && let Some(copy) = terms.as_replica_mut(number)
             && let Some(book) = &copy.book
         {
             held.clear();
@@ -146,8 +147,13 @@ impl Backfill {
     }
 
     /// Salvages a replica's state: its log if that has no holes, and otherwise its individual frames.
-    pub(crate) fn take_apart(&mut self, number: u16, copy: Copy, cx: &mut Context) -> (Option<Book>, Vec<Arc<Frame>>) {
-        let mut held = self.pasts.remove(&number).unwrap_or_default();
+    pub(crate) fn salvage_replica(
+        &mut self,
+        number: u16,
+        copy: Copy,
+        cx: &mut Context,
+    ) -> (Option<Book>, Vec<Arc<Frame>>) {
+        let mut held = self.pending_rewrites.remove(&number).unwrap_or_default();
         let Some(book) = copy.book else { return (None, held) };
         cx.disk.note_head(number, book.n);
         if copy.hole == Hole::Closed {

@@ -33,19 +33,19 @@ pub(crate) fn serve_page(
     cx: &mut Context,
 ) {
     let Some(PageRequest { hole, fence, since }) = PageRequest::decode(body) else { return refuse(request, cx) };
-    if terms.lead(slot).is_some_and(|lead| lead.recalls) {
+    if terms.as_owner(slot).is_some_and(|lead| lead.recalls) {
         // The first page lists the publishes that the slot has, and the owner is still reading them from its disk.
         return refuse(request, cx);
     }
     if hole != Hole::Starts
         && !cx.disk.is_complete(slot)
-        && let Some(lead) = terms.lead_mut(slot)
+        && let Some(lead) = terms.as_owner_mut(slot)
         && std::mem::replace(&mut lead.refused_replica, true)
     {
         // After the first refusal the replica turned to the witness, which had no copy. This disk is the best there is.
         accept_store_loss(slot, slots, cx);
     }
-    let Some(book) = source_book(slot, fence, backfill, slots, terms, cx) else { return refuse(request, cx) };
+    let Some(book) = source_log(slot, fence, backfill, slots, terms, cx) else { return refuse(request, cx) };
     let body = match hole {
         Hole::Rooms(after) => RoomsPage::of(book, &after, since).encode(),
         Hole::Starts => RoomsPage::starts_of(book).encode(),
@@ -67,14 +67,14 @@ pub(crate) fn serve_scanned(request: u64, slot: u16, scanned: Option<Scanned>, c
 
 /// If this node owns the slot and its store has lost frames of it, what remains counts as the whole log from now on.
 pub(crate) fn accept_store_loss(slot: u16, slots: &OpenSlots, cx: &mut Context) {
-    if let Some(book) = slots.book(slot) {
+    if let Some(book) = slots.log(slot) {
         cx.disk.mark(slot, book.term.lineage, None, &mut cx.outputs);
     }
 }
 
 /// This node's log of a slot, if it has everything up to the fence: as the owner, or as the previous replica. The
 /// requester knows that frames up to the fence are committed, so a previous replica commits them here first.
-fn source_book<'a>(
+fn source_log<'a>(
     slot: u16,
     (fence, stamped): (u64, TermId),
     backfill: &mut Backfill,
@@ -83,10 +83,10 @@ fn source_book<'a>(
     cx: &mut Context,
 ) -> Option<&'a Book> {
     cx.disk.complete_log(slot)?;
-    slots.book(slot).or_else(|| {
+    slots.log(slot).or_else(|| {
         let seat = terms.get_mut(slot)?;
         seat.kept().filter(|book| book.n >= fence && book.starts.of(fence) == Some(stamped))?;
-        seat.note_shown(slot, fence, backfill, cx.timers.now()?, cx.timers.now_ms(), cx);
+        seat.commit_copy(slot, fence, backfill, cx.timers.now()?, cx.timers.now_ms(), cx);
         seat.kept()
     })
 }

@@ -136,7 +136,8 @@ impl Storm {
             match finals.get(&room) {
                 Some(first) if *first != is => {
                     let (a, b) = (first.1.len(), is.1.len());
-                    self.judge.blame(format!("node {at} returns a different history of room {room}: {a} and {b} frames"));
+                    self.judge
+                        .blame(format!("node {at} returns a different history of room {room}: {a} and {b} frames"));
                 }
                 Some(_) => {}
                 None => drop(finals.insert(room, is)),
