@@ -26,7 +26,6 @@ mod stats;
 mod stores;
 mod timers;
 
-#[cfg(test)]
 pub(crate) use disk::Disk;
 pub(crate) use liveness::HEARD;
 use liveness::Liveness;
