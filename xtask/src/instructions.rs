@@ -56,28 +56,28 @@ const CASES: [Case; 7] = [
         what: "slot: stamp a message",
         package: "mesh",
         kind: "lib",
-        test: "benches::a_message_gets_its_place_in_a_slot",
+        test: "counted::a_message_gets_its_place_in_a_slot",
         calls: 300,
     },
     Case {
         what: "mesh: write and read a frame",
         package: "mesh",
         kind: "lib",
-        test: "benches::a_frame_crosses_between_two_nodes",
+        test: "counted::a_frame_crosses_between_two_nodes",
         calls: 300,
     },
     Case {
         what: "mesh: ring of 10 nodes",
         package: "mesh",
         kind: "lib",
-        test: "benches::a_ring_of_ten_nodes_is_built",
+        test: "counted::a_ring_of_ten_nodes_is_built",
         calls: 5,
     },
     Case {
         what: "store: append and commit 100 records",
         package: "persistence",
         kind: "lib",
-        test: "benches::a_hundred_records_are_appended_and_committed",
+        test: "counted::a_hundred_records_are_appended_and_committed",
         calls: 5,
     },
 ];
@@ -160,7 +160,7 @@ pub(crate) fn time() -> Result<bool> {
     let mut cargo = run::cargo(&["test", "--release", "--locked", "--lib", "--test", "counted"]);
     let packages: BTreeSet<&str> = CASES.iter().map(|case| case.package).collect();
     cargo.args(packages.iter().flat_map(|package| ["--package", package]));
-    run::check(cargo.args(["--", "--ignored", "--nocapture", "--exact", "timed", "benches::timed"]))?;
+    run::check(cargo.args(["--", "--ignored", "--nocapture", "--exact", "timed", "benches::timed", "counted::timed"]))?;
     println!("commit {}, on {}", run::commit()?, run::machine()?);
     Ok(true)
 }
