@@ -11,7 +11,7 @@ mod slot;
 
 use crate::inject::{self, TreeCopy};
 use crate::run;
-use anyhow::Result;
+use anyhow::{Result, ensure};
 use clap::{Args, Subcommand};
 
 /// The test that runs the membership scenarios.
@@ -110,7 +110,10 @@ fn simulate(target: &str, test: &str, arguments: &[(&str, String)]) -> Result<bo
     let mut cargo = run::cargo(&["test", "--release", "--locked", "-p", "mesh", target, "--"]);
     cargo.args(["--ignored", "--exact", "--nocapture", test]);
     cargo.envs(arguments.iter().map(|(name, value)| (name, value)));
-    Ok(run::tee(&mut cargo)?.success)
+    let finished = run::tee(&mut cargo)?;
+    // A filter that matches no test exits with 0.
+    ensure!(!finished.output.contains("running 0 tests"), "`mesh` has no test called {test}");
+    Ok(finished.success)
 }
 
 /// Runs every membership scenario in a copy of the tree. Returns a description if one fails.
