@@ -217,7 +217,7 @@ fn check_messages(index: &Index<'_>, verdict: &mut Verdict) {
             Some(_) => {}
             None if outcome.is_open => verdict.report(Anomaly::Stuck, outcome.room, format!("{mid} never got a reply")),
             None if stored => {
-                verdict.report(Anomaly::Phantom, outcome.room, format!("{mid} was refused but is in the history"))
+                verdict.report(Anomaly::Phantom, outcome.room, format!("{mid} was refused but is in the history"));
             }
             None => verdict.report(Anomaly::Stuck, outcome.room, format!("{mid} was never accepted")),
         }

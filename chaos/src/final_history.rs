@@ -6,6 +6,7 @@ use std::collections::HashSet;
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, bail};
+use serde_json::json;
 use tokio::time::{sleep, timeout};
 
 use crate::connection::Connection;
@@ -42,9 +43,9 @@ async fn history(connection: &mut Connection, room: &str, last_id: &mut u64) -> 
     loop {
         let argument = match &from {
             Some(at) => {
-                serde_json::json!({ "room": room, "limit": PAGE, "reverse": true, "since": at.offset, "epoch": at.epoch })
+                json!({ "room": room, "limit": PAGE, "reverse": true, "since": at.offset, "epoch": at.epoch })
             }
-            None => serde_json::json!({ "room": room, "limit": PAGE, "reverse": true }),
+            None => json!({ "room": room, "limit": PAGE, "reverse": true }),
         };
         let page = request_page(connection, last_id, &argument).await?;
         head = head.or(page.at);

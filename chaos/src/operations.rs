@@ -1,9 +1,10 @@
 //! `chaos operations` and `chaos upgrade`: stored history must survive everything that an operator does.
 //!
-//! `plan` chooses the steps, `trial` runs them on `nodes`, `publish` writes the `workload` and records acknowledgements in the
-//! `ledger`, and `read` compares all history with the ledger. This file holds the command line.
+//! `plan` chooses the steps, `trial` runs them on `nodes`, `publish` writes the `workload` and records acknowledgements
+//! in the `ledger`, and `read` compares all history with the ledger. This file holds the command line.
 //!
-//! Invariants: the run ends at the first failure and then keeps the nodes' logs and data; the same arguments give the same steps.
+//! Invariants: the run ends at the first failure and then keeps the nodes' logs and data; the same arguments give the
+//! same steps.
 
 mod api;
 mod ledger;
@@ -66,7 +67,8 @@ pub(crate) struct OperationsArgs {
     /// `store.max_bytes` of each node [default: 1GiB plus eight times the history with its overhead].
     #[arg(long)]
     store: Option<ByteSize>,
-    /// Read back after the last step only. A read opens a room's slot, which can hide faults of slots that are only on disk.
+    /// Read back after the last step only. A read opens a room's slot, which can hide faults of slots that are only on
+    /// disk.
     #[arg(long)]
     read_at_end: bool,
     /// Seconds that a node may take to stop or to be ready, the cluster to be safe, and a read to succeed.
@@ -108,7 +110,8 @@ impl OperationsArgs {
         }
     }
 
-    /// The nodes' configuration. No retention limit is reached during a run, so every acknowledged message must stay readable.
+    /// The nodes' configuration. No retention limit is reached during a run, so every acknowledged message must stay
+    /// readable.
     fn configuration(&self, workload: &Workload) -> String {
         const OVERHEAD_PER_MESSAGE: u64 = 200;
         let stored = workload.fill_bytes() + workload.fill_messages() as u64 * OVERHEAD_PER_MESSAGE;

@@ -92,7 +92,7 @@ pub(crate) fn command(options: &Options) -> Result<bool> {
     }
     let broken: Vec<&Measurement> = measurements.iter().filter(|measurement| measurement.violates_guarantee).collect();
     broken.iter().for_each(|measurement| {
-        println!("{}, {}: a delivery guarantee was violated; see above", measurement.scenario, measurement.peer)
+        println!("{}, {}: a delivery guarantee was violated; see above", measurement.scenario, measurement.peer);
     });
     Ok(broken.is_empty())
 }

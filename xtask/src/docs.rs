@@ -1,10 +1,10 @@
 //! Running the commands that the documentation shows, so that a stale page fails the build.
 //!
-//! In a page, a block opened with ```` ```sh test ```` is run by bash and must succeed; a block with `file=NAME` after its
-//! language is first written to that file. All of a page's blocks form one script in an empty folder, with the built
-//! binaries on the search path, and `starling-client` and the npm and Python packages of `xtask/e2e` at hand.
+//! In a page, a block opened with ```` ```sh test ```` is run by bash and must succeed; a block with `file=NAME` after
+//! its language is first written to that file. All of a page's blocks form one script in an empty folder, with the
+//! built binaries on the search path, and `starling-client` and the npm and Python packages of `xtask/e2e` available.
 //!
-//! Invariants: what a page started is stopped when its script ends, and the script ends in time.
+//! Invariants: a page's background processes are stopped when its script ends, and the script has a time limit.
 
 use crate::counts::Count;
 use crate::{install, run, steps};

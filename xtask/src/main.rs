@@ -89,7 +89,7 @@ enum Command {
     /// Test bit flips, truncated and missing files, and full or failing disks; the node must recover and serve no wrong
     /// data.
     DamageStore(store::Damage),
-    /// Write 10 GB into a store in unpaced bursts: no hang, files within max_bytes; reports usable share, open time and memory.
+    /// Write 10 GB into a store in unpaced bursts; checks max_bytes, and reports usable share, open time and memory.
     StoreBurst(store::Burst),
     /// Measure the server's memory per idle client.
     Idle(idle::Options),

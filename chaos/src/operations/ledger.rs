@@ -1,7 +1,7 @@
 //! The record of what was published and acknowledged, and the check of a room's history against it.
 //!
-//! Invariant: a room has at most one unacknowledged message at a time. Its history must therefore be its messages 0, 1, 2 and so
-//! on without a hole, and only the unacknowledged one may be present or absent.
+//! Invariant: a room has at most one unacknowledged message at a time. Its history must therefore be its messages 0, 1,
+//! 2 and so on without a hole, and only the unacknowledged one may be present or absent.
 
 use std::collections::BTreeMap;
 use std::fmt;

@@ -1,7 +1,7 @@
 //! The node processes of a run: starts and stops them, waits until they are ready or safe, and measures them.
 //!
-//! Invariants: a node receives requests from the time it is ready until it exits; a node that exits unexpectedly, or with an
-//! error after SIGTERM, fails the run.
+//! Invariants: a node receives requests from the time it is ready until it exits; a node that exits unexpectedly, or
+//! with an error after SIGTERM, fails the run.
 
 use std::path::Path;
 use std::rc::Rc;
@@ -123,7 +123,8 @@ impl Nodes {
         Ok(())
     }
 
-    /// Waits until the nodes have reported without interruption that the cluster can lose one; returns when that period began.
+    /// Waits until the nodes have reported without interruption that the cluster can lose one; returns when that period
+    /// began.
     pub(super) async fn safe(&self) -> Result<Moment> {
         let (began, running) = (Instant::now(), self.running());
         let mut since = None::<Moment>;

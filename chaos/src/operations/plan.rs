@@ -1,7 +1,7 @@
 //! The steps of a run, as data: which nodes stop, how, which disks are erased, and which nodes start.
 //!
-//! Invariants: a plan depends only on the seed and the requested kinds; between steps the first three or the first five nodes
-//! run, as in a StatefulSet.
+//! Invariants: a plan depends only on the seed and the requested kinds; between steps the first three or the first five
+//! nodes run, as in a StatefulSet.
 
 use std::fmt;
 use std::path::{Path, PathBuf};
@@ -127,8 +127,8 @@ impl Planner {
         Planner { rng: Rng::new(seed), nodes: SMALL }
     }
 
-    /// Random steps. Kinds are drawn without replacement for as long as a remaining one is possible, so the first eight steps
-    /// include every kind.
+    /// Random steps. Kinds are drawn without replacement for as long as a remaining one is possible, so the first eight
+    /// steps include every kind.
     pub(super) fn random(mut self, count: usize) -> Vec<Step> {
         let (mut steps, mut unused) = (Vec::new(), Vec::new());
         while steps.len() < count {

@@ -1,7 +1,7 @@
 //! The publishers: the unpaced fill, and the steady load during the steps.
 //!
-//! Invariants: each room belongs to one worker, which sends the room's next message only after the previous one is acknowledged;
-//! a message is sent again with the same `id` until it is acknowledged.
+//! Invariants: each room belongs to one worker, which sends the room's next message only after the previous one is
+//! acknowledged; a message is sent again with the same `id` until it is acknowledged.
 
 use std::cell::{Cell, RefCell};
 use std::time::Duration;
@@ -68,8 +68,8 @@ impl<'a> Publisher<'a> {
         try_join_all((0..WORKERS).map(worker)).await.map(drop)
     }
 
-    /// Publishes steadily until `stop` is set and every message is acknowledged. The second half of the rooms gets nothing, so
-    /// that the trial also covers idle rooms.
+    /// Publishes steadily until `stop` is set and every message is acknowledged. The second half of the rooms gets
+    /// nothing, so that the trial also covers idle rooms.
     pub(super) async fn load(&self, stop: &Cell<bool>) -> Result<()> {
         let worker = |first: usize| async move {
             let rooms: Vec<usize> = (first..self.workload.rooms().div_ceil(2)).step_by(WORKERS).collect();

@@ -2,8 +2,8 @@
 //!
 //! Pages are read newest first, because a forward read without a cursor returns only the newest page.
 //!
-//! Invariant: only a request that failed or was refused temporarily is sent again. A page that a node returned is final, so a
-//! silently short read shows as missing messages.
+//! Invariant: only a request that failed or was refused temporarily is sent again. A page that a node returned is
+//! final, so a silently short read shows as missing messages.
 
 use std::borrow::Cow;
 use std::cell::{Cell, RefCell};
@@ -151,7 +151,8 @@ impl<'a> Reader<'a> {
         Ok(())
     }
 
-    /// Adds the pages of a reply, then checks and removes the finished rooms. Returns the refusal if the reply has no page.
+    /// Adds the pages of a reply, then checks and removes the finished rooms. Returns the refusal if the reply has no
+    /// page.
     fn record(&self, reads: &mut Vec<RoomRead>, body: &str) -> Result<Option<String>> {
         let replies: Vec<Reply<'_>> = match serde_json::from_str(body) {
             Ok(replies) => replies,
@@ -183,8 +184,8 @@ mod tests {
 
     use super::*;
 
-    /// Passes the replies to the read of a room with the messages 0 and 1 at the offsets 1 and 2, which they must finish.
-    /// Returns the findings and the last call.
+    /// Passes the replies to the read of a room with the messages 0 and 1 at the offsets 1 and 2, which they must
+    /// finish. Returns the findings and the last call.
     fn read(replies: impl Fn(&Workload) -> Vec<Value>) -> Result<(String, String)> {
         let (api, workload, mut ledger) = (Api::default(), Workload::new(400, 200, Some(1)), Ledger::new(1));
         ledger.acknowledge(0, "a", 1);

@@ -1,7 +1,8 @@
-//! Limits the CPU share of child processes by suspending them for part of every 100 ms, much as a container's CPU limit does.
+//! Limits the CPU share of child processes by suspending them for part of every 100 ms, much as a container's CPU limit
+//! does.
 //!
-//! Invariants: the caller removes a process before it waits for it, so no signal can reach a reused process id; a process is
-//! never left suspended. The cycle has its own thread, because parsing a large reply blocks the runtime.
+//! Invariants: the caller removes a process before it waits for it, so no signal can reach a reused process id; a
+//! process is never left suspended. The cycle has its own thread, because parsing a large reply blocks the runtime.
 
 use std::sync::mpsc::{self, RecvTimeoutError, Sender};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};

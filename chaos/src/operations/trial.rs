@@ -1,7 +1,7 @@
 //! Runs the fill and the steps, reads the history back, and prints what each change cost.
 //!
-//! Invariants: a change begins only while the cluster reports that it can lose a node; the publishers run from the first step
-//! until the last read-back, which therefore covers every message of the run.
+//! Invariants: a change begins only while the cluster reports that it can lose a node; the publishers run from the
+//! first step until the last read-back, which therefore covers every message of the run.
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
@@ -135,7 +135,8 @@ impl Trial {
             );
             print_nodes(nodes, &before, &at_ready)
         };
-        // After a full stop the first node that is ready receives reads at once: it may refuse them, but not reply with less.
+        // After a full stop the first node that is ready receives reads at once: it may refuse them, but not reply with
+        // less.
         let read = async { if read_at_once { self.read_back(nodes, "right after the start").await } else { Ok(()) } };
         tokio::try_join!(recover, read).map(drop)
     }

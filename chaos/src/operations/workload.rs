@@ -1,7 +1,7 @@
 //! The messages of a run: how many, in which rooms, and with which bodies.
 //!
-//! Invariant: a body is a function of its room and sequence number. It is a slice of one random text, so making a body is a copy
-//! and checking it is a comparison, also in a debug build.
+//! Invariant: a body is a function of its room and sequence number. It is a slice of one random text, so making a body
+//! is a copy and checking it is a comparison, also in a debug build.
 
 use crate::rng::Rng;
 
@@ -11,7 +11,8 @@ const ROOMS: usize = 1_000;
 const STARTS: u64 = 1 << 20;
 /// The body size of most messages after the fill.
 const SMALL_BODY: usize = 200;
-/// After the fill, full-size bodies are so rare that they add this many bytes to the mean. The history then grows slowly.
+/// After the fill, full-size bodies are so rare that they add this many bytes to the mean. The history then grows
+/// slowly.
 const LARGE_BYTES_PER_MESSAGE: usize = 2_000;
 
 /// Rooms are numbered from 0, and so are the messages of each room. The fill writes to the rooms in turn.

@@ -153,7 +153,7 @@ impl Pod {
                     self.stop(&mut container, journal).await?;
                 }
                 Halt::Exited(status) if self.exit_expected.take() => {
-                    journal.event(&self.name, &format!("killed on purpose: {status}"))
+                    journal.event(&self.name, &format!("killed on purpose: {status}"));
                 }
                 Halt::Exited(status) => {
                     journal.fault(&self.name, &format!("exited unexpectedly: {status}; {}", tail(folder)));

@@ -215,7 +215,10 @@ mod tests {
 
     #[test]
     fn a_search_is_marked_only_if_the_generator_was_late_where_it_ended() {
-        let step = |rate: f64, invalid: &[&str]| json!({ "pace": { "open": { "per_second": rate } }, "generator": { "invalid": invalid } });
+        let step = |rate: f64, invalid: &[&str]| {
+            let pace = json!({ "open": { "per_second": rate } });
+            json!({ "pace": pace, "generator": { "invalid": invalid } })
+        };
         let found = json!({ "rate": 10.0, "failed_at": 20.0 });
         assert!(is_search_ended_by_generator(&found, &[step(10.0, &[]), step(20.0, &["late"])]));
         assert!(!is_search_ended_by_generator(&found, &[step(40.0, &["late"]), step(20.0, &[])]));

@@ -1,7 +1,7 @@
 //! The `eslint` and `ruff` steps of `cargo xtask test`.
 //!
-//! Invariants: every JavaScript and Python file is linted unless `xtask/lint/exempt.txt` lists it; a step passes if there is
-//! nothing to lint.
+//! Invariants: every JavaScript and Python file is linted unless `xtask/lint/exempt.txt` lists it; a step passes if
+//! there is nothing to lint.
 
 use crate::{counts::Count, install, run};
 use anyhow::{Context, Result};

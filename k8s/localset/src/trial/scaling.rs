@@ -137,7 +137,8 @@ pub(crate) async fn roll(dir: &Path, load: ClientLoad) -> Result<bool> {
     print_reconnects(&evidence);
     let pre_stop = objects.revision.container().lifecycle.pre_stop.as_ref().map_or(0, |stop| stop.sleep.seconds);
     println!(
-        "the roll took {:.1} s; {BASE} pods x ({pre_stop} preStop + {window} drain + start + {} ready) = {} s and {BASE} starts",
+        "the roll took {:.1} s; {BASE} pods x ({pre_stop} preStop + {window} drain + start + {} ready) \
+         = {} s and {BASE} starts",
         took.as_secs_f64(),
         spec.min_ready_seconds,
         u64::from(BASE) * (pre_stop + u64::from(window) + spec.min_ready_seconds)

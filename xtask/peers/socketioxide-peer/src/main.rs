@@ -1,4 +1,5 @@
-//! socketioxide with two handlers: `join(room)`, acked, and `publish(room, payload)`, which sends event `m` to the room.
+//! socketioxide with two handlers: `join(room)`, acked, and `publish(room, payload)`, which sends event `m` to the
+//! room.
 //!
 //! All defaults: the multi-threaded runtime, its own buffers, and the in-memory adapter unless there is a Redis.
 
