@@ -56,7 +56,7 @@ pub(crate) struct ColdStart {
     dormant: Dormant,
     /// What the previous process saved at its graceful shutdown, until a later term outdates it.
     saved: BTreeMap<u16, Saved>,
-    /// The same on a node without a mesh, until the slot is opened.
+    /// The state that a node without a mesh saved, until the slot is opened.
     resume: BTreeMap<u16, Resume>,
     /// The number of other nodes in the seed list.
     expected_peers: usize,

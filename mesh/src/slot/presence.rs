@@ -1,7 +1,7 @@
 //! Presence: the list of a room's members, held by the slot's owner and replicated to the nodes that have members in
 //! the room.
 //!
-//! Each node has a [`Roll`](roll::Roll) for each of its rooms with presence. A node is the only writer of its own
+//! Each node has a [`Roll`] for each of its rooms with presence. A node is the only writer of its own
 //! members and reports them to the owner. The owner gives every change a sequence number, and the other nodes apply the
 //! owner's changes. So all members see the changes in the same order, and a socket is listed before its join continues.
 //!

@@ -62,7 +62,7 @@ impl Timers {
         self.now
     }
 
-    /// The same time in Unix milliseconds.
+    /// The time of the last timeout or view, in Unix milliseconds.
     pub(crate) fn now_ms(&self) -> u64 {
         self.now_ms
     }

@@ -29,8 +29,7 @@ const OWNER_LOST: Duration = Duration::from_secs(4);
 /// Ticks between the acks of an idle replica. A former owner replies to such an ack with the newer term.
 const ACK_TICKS: u32 = 50;
 
-/// The check of a slot that this node owns. Resends what has no reply, and starts a new epoch if no quorum can be
-/// reached.
+/// Checks a slot that this node owns: resends unanswered messages, and decides on a new epoch if no quorum is left.
 pub(crate) fn check_owner(
     number: u16,
     terms: &mut Terms,
@@ -48,21 +47,21 @@ pub(crate) fn check_owner(
     // While the lane is full, the frames may still be in it.
     let has_room = term.triple.replica.is_some_and(|replica| cx.pace.has_room(replica.node, number));
     let resends = has_room && lead.is_resend_due();
-    let unmet =
+    let unconfirmed =
         (term.triple.replica.is_some() && lead.acked.is_none()) || (term.triple.witness.is_some() && !lead.witness_met);
-    let nobody_keeps = term.triple.replica.is_some() && lead.acked.is_none();
-    lead.unmet_since = nobody_keeps.then(|| lead.unmet_since.unwrap_or(now));
+    let replica_unconfirmed = term.triple.replica.is_some() && lead.acked.is_none();
+    lead.unmet_since = replica_unconfirmed.then(|| lead.unmet_since.unwrap_or(now));
     let unmet_since = lead.unmet_since;
 
     // If two nodes opened the slot at once, each with the other as its replica, no ack will come, so wait less.
     let is_apart = term.triple.replica.is_some_and(|replica| lead.is_apart(replica, now));
-    let patience = if other == term.triple.replica || is_apart { REPLICA_SILENT } else { VOTE_PATIENCE };
-    if (other.is_some() || is_apart) && unmet_since.is_some_and(|since| since + patience <= now) {
+    let timeout = if other == term.triple.replica || is_apart { REPLICA_SILENT } else { VOTE_PATIENCE };
+    if (other.is_some() || is_apart) && unmet_since.is_some_and(|since| since + timeout <= now) {
         // The rest of the replica set is in the other epoch by now.
         return Transition::NewLineage;
     }
     if let Some(mut owner) = Owner::of(number, terms, slots, cx) {
-        if unmet {
+        if unconfirmed {
             owner.send_term_start();
         }
         if resends {
@@ -73,8 +72,8 @@ pub(crate) fn check_owner(
         accept_store_loss(number, slots, cx);
     }
     if let Some((_, since)) = voted {
-        let nobody = term.triple.members().all(|life| life == cx.me() || cx.liveness.is_gone(life));
-        if nobody || since + VOTE_PATIENCE <= now {
+        let no_voter_left = term.triple.members().all(|life| life == cx.me() || cx.liveness.is_gone(life));
+        if no_voter_left || since + VOTE_PATIENCE <= now {
             return Transition::NewLineage;
         }
         terms.request_votes(number, cx);
@@ -89,8 +88,8 @@ pub(crate) fn check_owner(
     Transition::Reconfigure
 }
 
-/// The check of a slot that this node replicates. While the owner is alive the backfill continues; after that the
-/// replica takes over.
+/// Checks a slot that this node replicates: continues the backfill while the owner is alive, and starts the failover
+/// when it is not.
 pub(crate) fn check_replica(
     number: u16,
     terms: &mut Terms,
@@ -124,11 +123,11 @@ pub(crate) fn check_replica(
         }
         return Transition::Stay;
     }
-    let helped = whole || recover_from_witness(number, terms, backfill, now, cx);
-    let helpless = !helped || witness.is_none_or(|witness| cx.liveness.is_gone(witness));
-    let over = cx.liveness.is_silent(owner, OWNER_LOST, now);
-    let unheard = voted.is_some_and(|(_, since)| since + VOTE_PATIENCE <= now);
-    if (helpless && over) || unheard {
+    let may_complete = whole || recover_from_witness(number, terms, backfill, now, cx);
+    let cannot_take_over = !may_complete || witness.is_none_or(|witness| cx.liveness.is_gone(witness));
+    let owner_lost = cx.liveness.is_silent(owner, OWNER_LOST, now);
+    let vote_timed_out = voted.is_some_and(|(_, since)| since + VOTE_PATIENCE <= now);
+    if (cannot_take_over && owner_lost) || vote_timed_out {
         return Transition::NewLineage;
     }
     if voted.is_some() {

@@ -128,7 +128,7 @@ impl OpenSlots {
         }
     }
 
-    /// From now on, the frames of `room` are delivered to `shard`.
+    /// Starts delivering the frames of `room` to `shard`.
     pub(crate) fn add_member_shard(&mut self, room: &RoomKey, shard: u8, cx: &mut Context) {
         let shards: Option<&mut Shards> = match self.get_mut(room.slot()) {
             Some(Slot::Owner(owner)) => {
@@ -254,7 +254,7 @@ impl OpenSlots {
         }
     }
 
-    /// Schedules a resend of everything that this node wants from `owner` in the slot.
+    /// Schedules a resend of the slot's pending publishes and subscription requests to `owner`.
     pub(crate) fn schedule_resend(&mut self, owner: NodeId, slot: u16, now: Instant, cx: &mut Context) {
         if let Some(follower) = self.subscriber_mut(slot) {
             follower.schedule_resend(owner, now, cx);

@@ -82,12 +82,12 @@ impl Follower {
         self.owner == Some(owner.node) && self.rooms.values().any(shown)
     }
 
-    /// The node that this one takes for the owner.
+    /// The slot's owner, as far as this node knows.
     pub(crate) fn owner(&self) -> Option<NodeId> {
         self.owner
     }
 
-    /// Returns whether that is a change.
+    /// Sets the owner, and returns whether it changed.
     pub(crate) fn set_owner(&mut self, owner: Option<NodeId>) -> bool {
         std::mem::replace(&mut self.owner, owner) != owner
     }
@@ -165,7 +165,7 @@ impl Follower {
         }
     }
 
-    /// The lane has space again: sends the publishes that waited for it.
+    /// Sends the publishes that waited for space in the lane.
     pub(crate) fn resume(&mut self, lineage: u64, now: Instant, cx: &mut Context) {
         if !self.again {
             self.resend(false, lineage, now, cx);

@@ -69,7 +69,7 @@ impl Terms {
         }
     }
 
-    /// The owner of the continuing epoch is ready for the frames of this one. Returns whether the merge has begun.
+    /// Handles the winning owner's consent to a merge of this epoch into its own. Returns whether the merge has begun.
     pub(crate) fn handle_welcome(
         &mut self,
         number: u16,

@@ -17,13 +17,13 @@ use crate::{
 /// The number of left epochs remembered per slot. Each new epoch takes a failure of two nodes.
 const LEFT_MAX: usize = 8;
 
-/// What remains of the term that this node has left for the next one.
+/// This node's state in the term that it has just left.
 #[derive(Debug)]
 pub(crate) struct Previous {
     pub(crate) role: Option<Role>,
-    /// The next term follows it directly.
+    /// The term that was left is the parent of the next one.
     pub(crate) is_parent: bool,
-    /// The term, if its epoch ends here.
+    /// The term that was left, if the next one is in another epoch.
     pub(crate) ended: Option<Term>,
     /// This node goes from replica to witness under the same owner, and keeps its copy for now.
     pub(crate) keeps_copy: bool,
