@@ -5,6 +5,7 @@
 use libfuzzer_sys::fuzz_target;
 use protocol::engine::Revision;
 
+#[expect(dead_code, reason = "only the parser is fuzzed")]
 #[path = "../../node/src/util/query.rs"]
 mod query;
 

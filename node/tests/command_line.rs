@@ -4,6 +4,7 @@
 
 #![expect(clippy::unwrap_used, reason = "helpers of tests fail the test that called them")]
 
+#[expect(clippy::wildcard_enum_match_arm, reason = "any other frame fails the test")]
 mod support;
 
 use std::fs;
