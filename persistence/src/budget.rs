@@ -1,7 +1,11 @@
-//! How `max_bytes` and the retention time are divided up, and which segments are worth compacting. This module does no I/O.
+//! The store's space and retention policy: divides up `max_bytes` and selects segments for compaction. This module does
+//! no I/O.
 //!
-//! From the top, `max_bytes` holds: the catalog and quarantined stores; [`RESERVE_SEGMENTS`] for the copies that compaction
-//! makes; as much again of slack, in which writes continue while space is being reclaimed; and the segments.
+//! `max_bytes` covers, in this order:
+//! - the catalog and quarantined stores;
+//! - a reserve of [`RESERVE_SEGMENTS`] segments for the copies that compaction makes;
+//! - the same amount of slack, so that writes continue while space is being reclaimed;
+//! - the segments.
 
 use std::time::Duration;
 
@@ -14,17 +18,17 @@ const SEGMENTS_PER_STORE: u64 = 128;
 const SEGMENT_BYTES_MIN: u64 = 8 * 1024;
 const SEGMENT_BYTES_MAX: u64 = 16 * 1024 * 1024;
 const RESERVE_SEGMENTS: u64 = 4;
-/// A larger `max_bytes` means that the caller sets no limit.
+/// A `max_bytes` above this value is treated as unlimited.
 const LIMITED_BYTES_MAX: u64 = 1 << 50;
 /// Memory per record in the index. It counts against `max_bytes` when the store is in memory.
 const INDEX_BYTES_PER_RECORD: u64 = 16;
-/// A segment is compacted when one in so many of its bytes is dead. This bounds how often a byte is copied.
+/// A segment is compacted when at least one in this many of its bytes is dead. This bounds write amplification.
 const DEAD_ONE_IN: u64 = 16;
-/// Less than this is frame headers, which a copy has as well.
+/// Fewer dead bytes than this are just frame headers, which a compacted copy would also have.
 const DEAD_BYTES_MIN: u64 = 64;
-/// A segment that expires within this time is deleted then, instead of being compacted now.
+/// A segment that expires within this time is left to expire instead of being compacted.
 const EXPIRES_SOON_MS: u64 = 30_000;
-/// With this many more segments than their size requires, the smallest are merged.
+/// Small segments are merged when the store has this many more segments than its size requires.
 const EXTRA_SEGMENTS_MAX: u64 = 512;
 
 /// The limits of a store.
@@ -46,18 +50,18 @@ pub(crate) enum Occasion {
 /// How full the store is.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Space {
-    /// What the segments may take.
+    /// The bytes available to segments.
     capacity: u64,
     slack: u64,
     quarantined: u64,
     totals: Totals,
 }
 
-/// What a batch of writes adds to the files.
+/// The bytes that a batch of writes adds to the files.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Demand {
     pub(crate) bytes: u64,
-    /// The part of `bytes` that is values of `put_meta`.
+    /// The part of `bytes` that comes from `put_meta` values.
     pub(crate) meta_bytes: u64,
 }
 
@@ -75,8 +79,8 @@ impl Space {
         (self.used_with(demand) + self.slack).saturating_sub(self.capacity)
     }
 
-    /// Values of `put_meta` displace at most three quarters of the history. Beyond that they exceed `max_bytes`, because
-    /// refusing them would cost every room its epoch.
+    /// The bytes used after adding `demand`. `put_meta` values count for at most three quarters of the capacity. Beyond
+    /// that they may exceed `max_bytes`, because refusing them would make every room lose its epoch.
     fn used_with(&self, demand: Demand) -> u64 {
         let excess = (self.totals.meta_bytes + demand.meta_bytes).saturating_sub(self.capacity / 4 * 3);
         (self.totals.bytes + self.quarantined + demand.bytes).saturating_sub(excess)
@@ -95,12 +99,12 @@ impl Budget {
         (store / SEGMENTS_PER_STORE).clamp(SEGMENT_BYTES_MIN, SEGMENT_BYTES_MAX)
     }
 
-    /// How long one segment takes writes. Segments that span little time expire whole and need no compaction.
+    /// How long one segment receives writes. A segment that spans little time expires at once and needs no compaction.
     pub(crate) fn segment_age_ms(&self) -> u64 {
         (self.retention_ms / 256).max(EXPIRES_SOON_MS)
     }
 
-    /// What one round of compaction may copy.
+    /// The bytes that one round of compaction may copy.
     pub(crate) fn reserve(&self) -> u64 {
         RESERVE_SEGMENTS * self.segment_bytes(LIMITED_BYTES_MAX)
     }
@@ -114,7 +118,8 @@ impl Budget {
         now_ms.checked_sub(self.retention_ms)
     }
 
-    /// `overhead` is `None` for a store in memory. `copied` bytes of the segments are in the reserve of compaction.
+    /// Computes the current space usage. `overhead` is `None` for an in-memory store. `copied` is the part of the
+    /// segments that counts against the compaction reserve instead.
     pub(crate) fn space(&self, index: &Index, overhead: Option<Overhead>, copied: u64) -> Space {
         let mut totals = index.segments().totals();
         totals.bytes = totals.bytes.saturating_sub(copied);

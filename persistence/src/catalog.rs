@@ -1,12 +1,12 @@
-//! The catalog: the last checkpoint, as small rows in a sled database in `catalog-<n>`.
+//! The catalog: the last checkpoint, stored as small rows in a sled database in `catalog-<n>`.
 //!
-//! A checkpoint that changes few rows is one atomic batch. If it changes many, or the files of sled have outgrown their
-//! allowance, all rows are written to the next `catalog-<n>` and the old directory is deleted. This bounds the size of the
-//! catalog whatever sled leaks, and replaces a database whose handle has failed.
+//! A checkpoint that changes few rows is one atomic batch. If it changes many, or sled's files have outgrown their
+//! allowance, all rows are written to the next `catalog-<n>` and the old directory is deleted. This bounds the size of
+//! the catalog even if sled leaks space, and replaces a database whose handle has failed.
 //!
 //! Invariants:
 //! - The catalog is the highest-numbered directory that has a `ready` file. That file is created last.
-//! - One row holds a checksum of all others, because sled answers some damage with missing rows instead of an error.
+//! - One row holds a checksum of all others, because some corruption makes sled omit rows without reporting an error.
 
 use std::{
     fs::{self, File},
@@ -29,7 +29,7 @@ const TREE: &str = "checkpoint";
 const CHECKSUM_KEY: &[u8] = b"checksum";
 /// The size of sled's own segments. Its file grows in these steps, and pages over a quarter of it become blob files.
 const SEGMENT_BYTES: usize = 64 * 1024;
-/// The most that is written between two flushes.
+/// The maximum number of bytes written between two flushes.
 const FLUSH_BYTES: usize = 32 * 1024;
 
 /// The writer of the catalog.
@@ -37,7 +37,7 @@ pub(crate) struct Catalog {
     root: PathBuf,
     options: Options,
     last_number: u64,
-    /// The database that this value has created, and its rows. `None` at first and after an error.
+    /// The open database and its rows. `None` before the first save and after an error.
     current: Option<(Database, Rows)>,
 }
 
@@ -57,7 +57,7 @@ impl Catalog {
         db.close()?;
         let is_whole = rows.remove(CHECKSUM_KEY).is_some_and(|found| found == checksum_of(&rows));
         let checkpoint = Checkpoint::from_rows(&rows).filter(|_| is_whole);
-        checkpoint.ok_or_else(|| Fault::Damaged("the catalog is not what was written".to_owned()))
+        checkpoint.ok_or_else(|| Fault::Damaged("the catalog has a wrong checksum or invalid rows".to_owned()))
     }
 
     /// Replaces the checkpoint, atomically and durably.
@@ -83,7 +83,7 @@ impl Catalog {
         Ok(())
     }
 
-    /// The size of its files.
+    /// The size of the catalog's files.
     pub(crate) fn bytes(&self) -> u64 {
         fsutil::numbered(&self.root, PREFIX).into_iter().flatten().map(|(_, dir)| fsutil::size(&dir)).sum()
     }
@@ -99,7 +99,7 @@ impl Catalog {
 
     /// Writes all rows into a new database and deletes the older ones.
     fn rewrite(&mut self, rows: &Rows, progress: Progress<'_>) -> Result<Database, Fault> {
-        // Attempts on a failing disk must not pile up.
+        // Delete incomplete catalogs first, so that repeated attempts on a failing disk do not accumulate.
         self.delete(|dir| Ok(!is_ready(dir)?))?;
         progress()?;
         self.last_number += 1;
@@ -139,7 +139,7 @@ impl Catalog {
     }
 }
 
-/// Whether the catalog in `dir` was written completely. An I/O error must not pass for a missing file.
+/// Whether the catalog in `dir` was written completely. An I/O error must not be mistaken for a missing file.
 fn is_ready(dir: &Path) -> io::Result<bool> {
     match dir.join(READY_FILE).try_exists() {
         Err(error) if error.kind() == io::ErrorKind::NotADirectory => Ok(false),

@@ -38,7 +38,7 @@ pub(crate) struct Run {
     pub(crate) clean: bool,
 }
 
-/// One bit per record of a segment, set when the record is forgotten, superseded, expired, evicted or moved.
+/// One bit per record of a segment, set when the record is deleted, superseded, expired, evicted or moved.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct DeadSet(Vec<u8>);
 
@@ -56,25 +56,25 @@ impl DeadSet {
     }
 }
 
-/// What the catalog holds of a segment.
+/// The checkpointed state of a segment.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct SegmentState {
     pub(crate) log_len: u64,
     pub(crate) bodies_len: u64,
-    /// The latest time of a record in it.
+    /// The newest timestamp of any record in the segment.
     pub(crate) newest_ms: u64,
     pub(crate) dead: DeadSet,
 }
 
-/// What the catalog holds of a slot.
+/// The checkpointed state of a slot.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct SlotState {
-    /// The highest offset it ever held.
+    /// The highest offset that the slot ever held.
     pub(crate) head: u64,
-    /// The highest offset that retention or a lost disk may have taken.
+    /// The highest offset that may have been removed by retention or lost with the disk.
     pub(crate) trimmed: u64,
-    /// A record up to this offset and before `floor_ms` is dropped on arrival: eviction has taken its successors, so it
-    /// would be followed by a gap.
+    /// An arriving record is dropped if its offset is at most `floor_n` and its time is before `floor_ms`. Later
+    /// records have already been evicted, so storing it would leave a gap.
     pub(crate) floor_n: u64,
     pub(crate) floor_ms: u64,
     pub(crate) marker: Option<Bytes>,
@@ -85,7 +85,7 @@ pub(crate) struct SlotState {
 pub(crate) struct Checkpoint {
     pub(crate) run: Run,
     pub(crate) next_frame: u64,
-    /// Later frames are in segments from this one on.
+    /// Frames after the checkpoint are in this segment or a later one.
     pub(crate) tail: u64,
     pub(crate) segments: BTreeMap<u64, SegmentState>,
     pub(crate) slots: BTreeMap<u16, SlotState>,
@@ -108,7 +108,7 @@ impl Checkpoint {
         Some(len).filter(|len| *len > 0)
     }
 
-    /// Fails if one of its files is missing from `found` or too short.
+    /// Fails if a file that the checkpoint needs is missing from `found` or too short.
     pub(crate) fn check_files(&self, found: &BTreeMap<FileId, u64>) -> Result<(), Fault> {
         let mut files = self.segments.keys().flat_map(|id| FileId::both(*id));
         match files.find(|file| found.get(file).copied() < self.file_len(*file)) {
@@ -142,7 +142,7 @@ impl Checkpoint {
         rows
     }
 
-    /// `None` if the rows are not a checkpoint.
+    /// Decodes a checkpoint; `None` if the rows are invalid.
     pub(crate) fn from_rows(rows: &Rows) -> Option<Checkpoint> {
         let mut checkpoint = Checkpoint::default();
         rows.get(&[LOG_ROW][..])?;

@@ -1,6 +1,6 @@
-//! The only reader of clocks in this crate; everything else takes time as an argument.
+//! The only module of this crate that reads clocks. All others take time as an argument.
 //!
-//! Invariant: wall time may jump in either direction and only ever decides retention; deadlines use monotonic time.
+//! Invariant: wall time may jump in either direction and is used only for retention. Deadlines use monotonic time.
 
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
@@ -22,7 +22,7 @@ fn wall_ms() -> u64 {
     u64::try_from(since.as_millis()).unwrap_or(u64::MAX)
 }
 
-/// The wall clock of a store: the system's, shifted so that it showed the caller's time when the store was opened.
+/// The store's wall clock: the system clock, offset so that it starts at the time that the caller passed to `open`.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct WallClock {
     opened_ms: u64,

@@ -16,13 +16,13 @@ pub(crate) fn varint_len(value: u64) -> u64 {
     u64::from((value | 1).ilog2() / 7 + 1)
 }
 
-/// Appends `value` as its distance from `base`, which is short in both directions.
+/// Appends `value` as a zigzag-encoded difference from `base`, so that small differences of either sign are short.
 pub(crate) fn put_delta(out: &mut Vec<u8>, base: u64, value: u64) {
     let delta = value.wrapping_sub(base).cast_signed();
     put_varint(out, ((delta << 1) ^ (delta >> 63)).cast_unsigned());
 }
 
-/// Appends `bytes` after their length.
+/// Appends `bytes` with a length prefix.
 pub(crate) fn put_bytes(out: &mut Vec<u8>, bytes: &[u8]) {
     put_varint(out, bytes.len() as u64);
     out.extend_from_slice(bytes);

@@ -1,9 +1,11 @@
 //! Copies the live records of sparse segments into new ones, so that the old ones can be deleted.
 //!
 //! Invariants:
-//! - Copies are not part of the log. They count only from the checkpoint that lists them, which also drops the originals.
-//! - A record that is forgotten or superseded while it is being copied stays dead.
-//! - Copies are sorted by time. A backfill mixes old and new records in a segment; after sorting they expire together.
+//! - Copies are not part of the log. They take effect with the checkpoint that lists them, which also drops the
+//!   originals.
+//! - A record that is deleted or superseded while it is being copied stays dead.
+//! - Copies are sorted by time. A backfill mixes old and new records in a segment; sorting groups the records that
+//!   expire together.
 
 use crate::{
     disk::Disk,
@@ -12,7 +14,7 @@ use crate::{
     index::{Place, Staged},
 };
 
-/// The bytes that are copied at a time.
+/// The number of bytes copied per batch.
 const BATCH_BYTES: u64 = 1024 * 1024;
 
 type Live<'a> = (Header<'a>, Place);

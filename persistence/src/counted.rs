@@ -1,4 +1,4 @@
-//! The call of the store whose instructions `cargo xtask instructions` counts and which `cargo xtask micro` times.
+//! A store benchmark: `cargo xtask instructions` counts its instructions, and `cargo xtask micro` times it.
 
 use std::{sync::Arc, time::Duration};
 
@@ -6,7 +6,7 @@ use bytes::Bytes;
 
 use crate::{Record, budget::Budget, memory::Memory, opening::Opener, write::Write};
 
-/// Records that become durable together.
+/// The number of records per group commit.
 const COMMIT: u64 = 100;
 
 fn commit_a_hundred() -> impl FnMut() {
@@ -25,7 +25,7 @@ fn commit_a_hundred() -> impl FnMut() {
     }
 }
 
-/// Makes the call as often as `COUNTED_CALLS` says.
+/// Runs `call` as many times as the `COUNTED_CALLS` environment variable specifies, by default once.
 fn repeat(mut call: impl FnMut()) {
     (0..std::env::var("COUNTED_CALLS").ok().and_then(|calls| calls.parse().ok()).unwrap_or(1)).for_each(|_| call());
 }

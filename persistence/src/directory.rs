@@ -34,17 +34,18 @@ pub(crate) const LOCK_FILE: &str = "lock";
 pub(crate) const GENERATION_FILE: &str = "generation";
 
 const OPEN_TIMEOUT_MIN: Duration = Duration::from_secs(10);
-/// sled reads a large database when it opens it. It is given time to do that at this rate.
+/// The slowest read rate assumed for sled. Opening a large database reads all of it, so the timeout grows with its
+/// size.
 const OPEN_BYTES_PER_SECOND: u64 = 256 * 1024;
 
-/// So many attempts to reopen, about a minute of them, wait for a file system that was unmounted.
+/// The number of reopen attempts, about a minute in total, that wait for an unmounted file system to return.
 const REMOUNT_ATTEMPTS: u32 = 14;
 
-/// The data directory, held by a lock for as long as this lives.
+/// The data directory. Its lock is released when this value is dropped.
 pub(crate) struct Directory {
     config: Config,
     lock: Option<File>,
-    /// The file system on which the store was last attached, and how many more attempts wait for it to return.
+    /// The device on which the store was last attached, and the number of attempts left to wait for it.
     mount: Option<(u64, u32)>,
 }
 
@@ -82,7 +83,7 @@ impl Directory {
         if self.lock.as_ref().is_some_and(|lock| is_at(lock, &path)) {
             return Ok(());
         }
-        // An open file would keep a file system busy that is to be mounted again.
+        // Close the old lock file first: an open file would prevent its file system from being remounted.
         self.lock = None;
         fs::create_dir_all(&self.config.dir)?;
         let lock = File::create(path)?;
@@ -94,7 +95,7 @@ impl Directory {
         Ok(())
     }
 
-    /// Makes `history` a store of the current schema.
+    /// Ensures that `history` is a store of the current schema, by creating or migrating it if necessary.
     fn prepare(&self) -> Result<(), Fault> {
         let root = self.path(STORE_DIR);
         if fs::metadata(&root).is_ok_and(|found| !found.is_dir()) {
@@ -184,7 +185,7 @@ impl Location for Directory {
     }
 }
 
-/// Whether this open file is the one that the path leads to.
+/// Whether `path` still refers to the open `file`.
 fn is_at(file: &File, path: &Path) -> bool {
     let (Ok(held), Ok(there)) = (file.metadata(), fs::metadata(path)) else { return false };
     (held.dev(), held.ino()) == (there.dev(), there.ino())

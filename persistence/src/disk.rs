@@ -1,11 +1,11 @@
-//! An open store: a volume and its index, with the operations that keep the two in step.
+//! An open store: a volume and its index, with the operations that keep them consistent.
 //!
 //! Invariants:
 //! - The index is never locked during I/O, so a slow disk delays only the thread that uses it.
-//! - Bodies are written before their frame, and a frame before the index learns of it.
-//! - A checkpoint is saved only after everything it refers to is synced, and a segment is deleted only after a checkpoint
-//!   without it is saved.
-//! - After any error the disk is abandoned, and a new one is loaded from the files.
+//! - Bodies are written before their frame, and a frame is written before it is added to the index.
+//! - A checkpoint is saved only after everything it refers to is synced, and a segment is deleted only after a
+//!   checkpoint without it is saved.
+//! - After any error the `Disk` is abandoned, and a new one is loaded from the files.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -30,12 +30,12 @@ use crate::{
     write::{self, Write},
 };
 
-/// The most that one call writes, so that a large record needs no second copy and shows progress.
+/// The maximum size of one write call, so that a large record is not copied whole and the watchdog sees progress.
 const WRITE_BYTES: usize = 2 * 1024 * 1024;
-/// A checkpoint is due after this much of the log. It bounds what an open after a crash has to verify.
+/// A checkpoint is due after this many appended bytes. This bounds the data to verify after a crash.
 const CHECKPOINT_BYTES: u64 = 64 * 1024 * 1024;
 
-/// What has been written since the last sync.
+/// The files written since the last sync.
 #[derive(Debug, Default)]
 struct Unsynced {
     files: BTreeSet<FileId>,
@@ -48,7 +48,7 @@ pub(crate) struct Disk {
     watchdog: Watchdog,
     budget: Budget,
     index: Mutex<Index>,
-    /// Locked after `index`.
+    /// Lock order: `index` first, then this.
     unsynced: Mutex<Unsynced>,
     /// Held during a sync, so that a second one does not return before the files of the first are durable.
     syncing: Mutex<()>,
@@ -60,7 +60,7 @@ pub(crate) struct Disk {
 }
 
 impl Disk {
-    /// `index` is what `saved` and the frames after it describe.
+    /// Creates an open store. `index` must reflect the checkpoint `saved` and the frames after it.
     pub(crate) fn new(
         volume: Arc<dyn Volume>,
         watchdog: Watchdog,
@@ -195,7 +195,8 @@ impl Disk {
         self.sync_files(FileId::both(segment), true)
     }
 
-    /// Makes all frames durable that were applied when `observe` ran. Returns its result and the next frame number then.
+    /// Makes durable all frames that were applied when `observe` ran. Returns the result of `observe` and the next
+    /// frame number at that moment.
     pub(crate) fn sync<T>(&self, observe: impl FnOnce() -> T) -> Result<(T, u64), Fault> {
         let _syncing = lock(&self.syncing);
         let (unsynced, position) = {
@@ -204,7 +205,8 @@ impl Disk {
             (unsynced, (observe(), index.next_frame()))
         };
         let synced = self.sync_files(unsynced.files, unsynced.has_new_files);
-        // The files are no longer marked, so a later sync must not succeed in place of this one.
+        // These files are no longer marked unsynced. If this sync failed, fence the disk so that a later one cannot
+        // report success.
         synced.inspect_err(|_| self.watchdog.fence()).map(|()| position)
     }
 
@@ -218,14 +220,14 @@ impl Disk {
             self.save(checkpoint)?;
         }
         obsolete.iter().flat_map(|id| FileId::both(*id)).try_for_each(|file| self.truncate(file, None))?;
-        // The copies replace their originals in one step, or the writer would see space that is not free.
+        // Update the space accounting in one step, or the writer would see space that is not free.
         let mut index = self.index()?;
         obsolete.iter().for_each(|id| index.segments_mut().remove(*id));
         self.copied.store(0, Relaxed);
         Ok(obsolete.len())
     }
 
-    /// Saves the first checkpoint of a session, and removes what a crash or a failure left outside it.
+    /// Saves the first checkpoint of a session, and removes data that a crash or failure left beyond it.
     pub(crate) fn begin(&self, run: Run) -> Result<(), Fault> {
         self.sync(|| ())?;
         let (checkpoint, obsolete) = self.index()?.checkpoint(run);
@@ -285,7 +287,7 @@ impl Disk {
 
     fn sync_files(&self, files: impl IntoIterator<Item = FileId>, names: bool) -> Result<(), Fault> {
         for file in files {
-            // A segment that holds only markers and forgets has no file of bodies.
+            // A segment that holds only markers and forgets has no bodies file.
             if file == FileId::Log(file.segment()) || self.index()?.segments().end(file.segment()).bodies_len > 0 {
                 self.watchdog.run("sync", || self.volume.sync(Some(file)))?;
             }

@@ -1,29 +1,29 @@
-//! What can go wrong, one enum per verb; each variant says what happened to state and what the caller may do.
+//! The store's errors, one enum per operation.
 //!
-//! Invariant: a refused verb changed nothing. Faults of the disk never leave the crate: the supervisor turns them into
-//! a status and a reopen.
+//! A refused operation changes nothing. Disk faults stay internal: the supervisor reports them as a degraded status and
+//! reopens the store.
 
 use std::{io, path::PathBuf, sync::Arc};
 
-/// [`crate::open`] failed: no thread is left running, no file of a healthy store was touched.
+/// Why [`crate::open`] failed. No thread is left running, and no file of a healthy store was modified.
 #[derive(Debug, thiserror::Error)]
 pub enum OpenError {
-    /// The data directory does not exist and cannot be made: a wrong path or a missing permission, nothing of which will
-    /// heal by itself. (A directory that exists and cannot be used is no error: the store starts degraded and tries again.)
+    /// The data directory does not exist and cannot be created, because of a wrong path or a missing permission. An
+    /// existing directory that is unusable is not an error: the store starts degraded and retries.
     #[error("data directory {} cannot be made: {source}", dir.display())]
     Directory {
         /// The data directory.
         dir: PathBuf,
-        /// What the system said.
+        /// The operating system's error.
         source: io::Error,
     },
-    /// Another process uses the data directory. Give this one its own.
+    /// Another process is using the data directory. Each process needs its own.
     #[error("data directory {} is in use by another process", dir.display())]
     Locked {
         /// The data directory.
         dir: PathBuf,
     },
-    /// The store was written by a newer version, which only that version can read. It is left alone.
+    /// The store was written by a newer version and cannot be read. It is left unchanged.
     #[error("store in {} has schema {found}, this version reads schema {supported}", dir.display())]
     Schema {
         /// The data directory.
@@ -33,23 +33,23 @@ pub enum OpenError {
         /// The schema of this version.
         supported: u64,
     },
-    /// The system refused a thread. Nothing was touched.
+    /// A thread of the store could not be spawned.
     #[error("cannot start the store thread: {0}")]
     Thread(io::Error),
 }
 
-/// [`crate::Store::append`] or [`crate::Store::put_meta`] was refused as a whole; nothing of it was taken. What was
-/// passed in is dropped: keep a clone (bodies are reference-counted) to try again.
+/// Why a write such as [`crate::Store::append`] or [`crate::Store::put_meta`] was refused. No part of it was accepted.
+/// The arguments are dropped, so keep a clone to retry; bodies are reference-counted.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum AppendError {
-    /// The disk is slower than the writers, or away. Try again later, or go on without the disk.
+    /// The disk is too slow or unavailable. Retry later, or continue without storing the records.
     #[error("the store's queue is full")]
     QueueFull,
-    /// A record has a room key over [`crate::ROOM_BYTES_MAX`] or could not fit into an empty queue, or a marker is
-    /// over [`crate::MARKER_BYTES_MAX`]: never retry.
+    /// A room key exceeds [`crate::ROOM_BYTES_MAX`], a record is larger than the whole queue, or a marker exceeds
+    /// [`crate::MARKER_BYTES_MAX`]. Do not retry.
     #[error("a record is larger than the store accepts")]
     TooLarge,
-    /// A room key is empty: never retry.
+    /// A room key is empty. Do not retry.
     #[error("a record has no room")]
     Unnamed,
     /// The store was closed.
@@ -57,30 +57,30 @@ pub enum AppendError {
     Closed,
 }
 
-/// A read did not produce a page. No state changed.
+/// Why a read failed.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ReadError {
-    /// [`crate::QUEUED_READS_MAX`] reads wait already; the reply was dropped uncalled. Try again later.
+    /// [`crate::QUEUED_READS_MAX`] reads are already queued. The reply callback was not called. Retry later.
     #[error("too many reads are waiting")]
     QueueFull,
-    /// The disk is not readable at present. Ask another holder, or try again.
+    /// The disk cannot be read at present. Read from another node, or retry.
     #[error("the store is degraded: {reason}")]
     Failed {
-        /// Why, for the log.
+        /// The cause, for logging.
         reason: Arc<str>,
     },
-    /// The store was closed; the reply was dropped uncalled, or was called with this.
+    /// The store is closed. The reply callback was either not called or called with this error.
     #[error("the store is closed")]
     Closed,
 }
 
-/// [`crate::Store::close`] could not end cleanly: the clean marker is absent, the next open says `clean: false`.
+/// Why [`crate::Store::close`] did not end cleanly. The next open reports `clean: false`.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum CloseError {
-    /// The last commit failed; this many accepted records are not on disk.
+    /// The last commit failed, so some accepted records are not on disk.
     #[error("{records} records could not be written: {reason}")]
     Unwritten {
-        /// Accepted, not durable.
+        /// The number of accepted records that are not durable.
         records: usize,
         /// Why the disk could not be used.
         reason: Arc<str>,
@@ -88,18 +88,18 @@ pub enum CloseError {
     /// The disk made no progress for ten seconds, and a write may still be in progress. The process may exit.
     #[error("the store did not finish within its time limit")]
     TimedOut,
-    /// It was closed before; nothing was done.
-    #[error("the store was closed before")]
+    /// The store was already closed.
+    #[error("the store is already closed")]
     AlreadyClosed,
 }
 
-/// Why the files cannot be used, for now or for good.
+/// Why the store's files cannot be used, temporarily or permanently.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum Fault {
     /// A system call failed (no space, no permission, an I/O error). The files may be intact.
     #[error("{0}")]
     Io(#[from] io::Error),
-    /// Too little space is left to begin writing. Nothing was tried.
+    /// There is too little free space to begin writing.
     #[error("the disk is full")]
     Full,
     /// Another process holds the files.
@@ -123,15 +123,16 @@ pub(crate) enum Fault {
     /// A newer version wrote the files.
     #[error("schema {found} is newer than {supported}")]
     Schema {
-        /// On disk.
+        /// The schema on disk.
         found: u64,
-        /// Of this version.
+        /// The schema of this version.
         supported: u64,
     },
 }
 
 impl Fault {
-    /// For a fault of the store that a migration builds. Damage there must not quarantine the intact old store.
+    /// Converts a fault in the new store that a migration builds. Damage there must not quarantine the intact old
+    /// store.
     pub(crate) fn in_new_store(self) -> Fault {
         if let Fault::Damaged(reason) = self {
             return Fault::Io(io::Error::other(format!("the migration cannot write the new store: {reason}")));

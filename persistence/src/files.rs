@@ -133,7 +133,8 @@ impl Volume for Files {
     }
 
     fn delete_quarantine(&self) {
-        // One that cannot be deleted stops counting, or the store could never use that space.
+        // A quarantined store that cannot be deleted no longer counts against the budget. Otherwise that space could
+        // never be used.
         let remaining = if quarantine::delete_oldest(&self.data_dir) { quarantine::bytes(&self.data_dir) } else { 0 };
         lock(&self.overhead).quarantined = remaining;
     }

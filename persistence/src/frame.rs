@@ -1,12 +1,13 @@
-//! The bytes of a segment. A segment is two append-only files: a log of frames, and the bodies of the records in them.
+//! The on-disk format of a segment. A segment is two append-only files: a log of frames, and the bodies of their
+//! records.
 //!
-//! The bodies are in a file of their own so that an open rebuilds the index without reading them.
+//! The bodies are in a separate file so that an open can rebuild the index without reading them.
 //!
 //! Invariants:
-//! - A frame is `len u32 | crc u32 | number varint | items`, and counts as a whole or not at all. Frames of accepted writes
-//!   are numbered from 1 without a gap, across segments. Frames that compaction wrote have the number 0.
-//! - A stored body is `crc u32 | body`, in the order of the records in the log. The checksum also covers the record's slot,
-//!   room, offset and time, but not its position: compaction copies it unchanged.
+//! - A frame is `len u32 | crc u32 | number varint | items`, and is applied atomically. Frames of accepted writes are
+//!   numbered from 1 without a gap, across segments. Frames that compaction wrote have the number 0.
+//! - A stored body is `crc u32 | body`, in the order of the records in the log. The checksum also covers the record's
+//!   slot, room, offset and time, but not its location, so compaction copies it unchanged.
 //! - Decoding accepts any bytes and never panics.
 
 use crate::codec::{Input, checksum, put_bytes, put_varint, varint_len};
@@ -52,19 +53,19 @@ pub(crate) struct Header<'a> {
 }
 
 impl Header<'_> {
-    /// Bytes in the file of bodies.
+    /// The record's size in the bodies file.
     pub(crate) fn stored_len(&self) -> u64 {
         CHECKSUM_BYTES as u64 + u64::from(self.len)
     }
 
-    /// Bytes in both files.
+    /// The record's total size in the log and the bodies file.
     pub(crate) fn size(&self) -> u64 {
         let room = self.room.len() as u64;
         let numbers = [self.slot.into(), room, self.n, self.time_ms, self.len.into()];
         1 + numbers.into_iter().map(varint_len).sum::<u64>() + room + self.stored_len()
     }
 
-    /// The bytes that precede `body` in the file of bodies.
+    /// The checksum that precedes `body` in the bodies file.
     pub(crate) fn checksum(&self, body: &[u8]) -> [u8; CHECKSUM_BYTES] {
         let mut key = [0; 18];
         key[..2].copy_from_slice(&self.slot.to_be_bytes());
@@ -87,7 +88,7 @@ pub(crate) enum Item<'a> {
     /// Removes the earlier records of a room. With an empty room it removes those of the slot, and its marker.
     Forget(u16, &'a [u8]),
     Marker(u16, &'a [u8]),
-    /// The slot held offsets up to this one, and may have lost them.
+    /// Records that the slot held offsets up to this one, and that they may be missing.
     Trimmed(u16, u64),
 }
 
@@ -96,7 +97,7 @@ impl<'a> Item<'a> {
         if let Item::Record(header) = self { Some(*header) } else { None }
     }
 
-    /// Bytes in both files; an upper bound for all but records.
+    /// The item's total size in both files. It is exact for records and an upper bound for other items.
     pub(crate) fn size(&self) -> u64 {
         match self {
             Item::Record(header) => header.size(),
@@ -151,11 +152,11 @@ impl<'a> Item<'a> {
 pub(crate) struct Frame<'a> {
     pub(crate) number: u64,
     pub(crate) items: Vec<Item<'a>>,
-    /// Bytes in the log.
+    /// The frame's length in the log.
     pub(crate) len: u64,
 }
 
-/// The bytes of a frame. A batch of writes is far below the 4 GiB that the length can express.
+/// Encodes a frame. A batch of writes is far below the 4 GiB that the length field can express.
 pub(crate) fn encode(number: u64, items: &[Item<'_>]) -> Vec<u8> {
     let mut out = vec![0; FRAME_HEADER_BYTES];
     put_varint(&mut out, number);

@@ -1,7 +1,7 @@
-//! What the fuzzer feeds with the bytes of a disk (`cargo xtask fuzz`); compiled for it only.
+//! Fuzz targets for the on-disk formats. This module is compiled only for `cargo xtask fuzz`.
 //!
-//! Invariant: any bytes are either rejected or decoded without a panic, also with their checksums corrected so that the code
-//! behind those is reached. What the present format decodes, it encodes and decodes again unchanged.
+//! Each target checks that any input is rejected or decoded without a panic. It also runs the input with corrected
+//! checksums, to reach the code after the checksum test. Values in the current format must round-trip.
 
 use crate::{
     checkpoint::{Checkpoint, Rows, Run},
@@ -13,10 +13,10 @@ use crate::{
 
 const BLOCK: u64 = 7;
 
-/// The log of a segment, as it is and as the payload of one frame, which is then applied to an index.
+/// Decodes `data` as a segment log and as the payload of one frame, and applies the frames to an index.
 ///
 /// # Panics
-/// The decoder or the index broke an invariant.
+/// The decoder or the index violated an invariant.
 pub fn segment(data: &[u8]) {
     let len = u32::try_from(data.len()).unwrap_or(u32::MAX);
     let framed = [&len.to_be_bytes(), &checksum(0, &[data]).to_be_bytes(), data].concat();
@@ -49,10 +49,10 @@ pub fn ledger(data: &[u8]) {
     }
 }
 
-/// A block of schema 3, as it is and with its checksums corrected.
+/// Decodes `data` as a schema 3 block, both unchanged and with corrected checksums.
 ///
 /// # Panics
-/// The decoder broke an invariant.
+/// The decoder violated an invariant.
 pub fn block(data: &[u8]) {
     let mut repaired = data.to_vec();
     repair(&mut repaired);
@@ -66,16 +66,19 @@ pub fn block(data: &[u8]) {
     }
 }
 
-/// A journal of schema 3, as it is and with everything after the first header turned into one valid block.
+/// Decodes `data` as a schema 3 journal, both unchanged and repaired into one valid entry.
 ///
 /// # Panics
-/// The decoder broke an invariant.
+/// The decoder violated an invariant.
 pub fn journal(data: &[u8]) {
     let mut repaired = data.to_vec();
     repair_entry(&mut repaired);
     for file in [data, &repaired] {
         let (whole, cut) = (Journal::decode(file), Journal::decode(&file[..file.len().saturating_sub(1)]));
-        assert!((cut.entries.len()..=cut.entries.len() + 1).contains(&whole.entries.len()), "a cut costs one entry");
+        assert!(
+            (cut.entries.len()..=cut.entries.len() + 1).contains(&whole.entries.len()),
+            "truncating one byte loses at most one entry"
+        );
     }
 }
 

@@ -10,12 +10,12 @@ use crate::{codec::checksum, error::Fault};
 /// How far a number without a checksum may be ahead of the clock and still count.
 const UNCHECKED_LEAD_MS: u64 = 60_000;
 
-/// What the file holds.
+/// The parsed content of the generation file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Noted {
     /// The file is missing or damaged.
     Absent,
-    /// Only a number, as schema 3 wrote it.
+    /// A number without a checksum, as written by schema 3.
     Unchecked(u64),
     Checked(u64),
 }
@@ -29,7 +29,7 @@ impl Noted {
         }
     }
 
-    /// The generation of a new run, where the store holds `stored` (0 if it is empty or unreadable).
+    /// The generation for a new run. `stored` is the generation in the store, or 0 if the store is empty or unreadable.
     pub(crate) fn next(self, stored: u64, now_ms: u64) -> u64 {
         let noted = match self {
             Noted::Checked(noted) => noted,
@@ -51,7 +51,7 @@ impl Noted {
     }
 }
 
-/// The content of the file.
+/// Formats the content of the generation file.
 pub(crate) fn format(generation: u64) -> String {
     format!("{generation} {:08x}\n", checksum(0, &[&generation.to_be_bytes()]))
 }

@@ -1,7 +1,7 @@
-//! What the store holds, in memory: the live records of every slot and the segments they are in. This module does no I/O.
+//! The in-memory index: the live records of every slot and the segments they are in. This module does no I/O.
 //!
-//! Invariant: the index is the result of the frames that were written completely, plus retention and compaction. It never
-//! reflects a write that is only queued, so a checkpoint of it never runs ahead of the log.
+//! Invariant: the index is the result of the frames that were written completely, plus retention and compaction. It
+//! never reflects a write that is only queued, so a checkpoint of it never runs ahead of the log.
 
 mod entries;
 mod rooms;
@@ -28,7 +28,7 @@ use crate::{
     frame::{Header, Item},
 };
 
-/// A record that is dated this far ahead came from a wrong clock.
+/// A record dated this far in the future is assumed to come from a wrong clock.
 const FUTURE_MS: u64 = 3_600_000;
 
 /// Entries that arrived out of order and wait to be merged, by slot.
@@ -37,13 +37,13 @@ type Late = BTreeMap<u16, Vec<Entry>>;
 /// Why retention removes records.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Removal {
-    /// They are too old by the wall clock. That clock may be wrong, so they can be stored again.
+    /// The records are too old by the wall clock. That clock may be wrong, so they can be stored again.
     Expiry,
-    /// The store is full. They and their predecessors are dropped if they arrive again.
+    /// The store is full. The records and their predecessors are dropped if they arrive again.
     Eviction,
 }
 
-/// The last record that retention removes. The slot decides between records of equal age, of which a batch has many.
+/// The newest record that retention removes. The slot number breaks ties in age, which are common within a batch.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Cutoff {
     age: Age,
@@ -51,7 +51,7 @@ pub(crate) struct Cutoff {
 }
 
 impl Cutoff {
-    /// All records up to this time.
+    /// A cutoff that covers all records up to `time_ms`.
     pub(crate) fn at(time_ms: u64) -> Cutoff {
         Cutoff { age: (time_ms, u64::MAX), slot: u16::MAX }
     }
@@ -69,7 +69,7 @@ impl Cutoff {
 /// Slots, segments and the position of the log.
 #[derive(Debug, Default)]
 pub(crate) struct Index {
-    /// By slot number, up to the highest that was used.
+    /// Indexed by slot number, up to the highest slot used.
     slots: Vec<Slot>,
     segments: Segments,
     next_frame: u64,
@@ -138,9 +138,9 @@ impl Index {
         self.merge(late);
     }
 
-    /// Counts records that are not new writes: those of a checkpointed segment, or copies that compaction made. Each comes
-    /// with whether it is live, and their frames take `len` bytes. The live ones are added to `staged`, which must be passed
-    /// to [`Index::insert`] before the index is used.
+    /// Adds records that are not new writes: those of a checkpointed segment, or copies that compaction made. Each is
+    /// paired with whether it is live, and their frames take `len` bytes. The live ones are added to `staged`, which
+    /// must be passed to [`Index::insert`] before the index is used.
     pub(crate) fn restore<'a>(
         &mut self,
         segment: u64,
@@ -170,9 +170,10 @@ impl Index {
         cutoff.age_in(slot.number()).map_or(0, |age| slot.trim(age, future_ms, removal, &mut self.segments))
     }
 
-    /// The cutoff up to which the oldest records take `bytes`, or that of all records; `None` without records.
+    /// The cutoff that removes at least `bytes` of the oldest records, or all records if there are fewer. `None` if
+    /// there are no records.
     pub(crate) fn cutoff_for(&self, bytes: u64) -> Option<Cutoff> {
-        /// A chunk is decoded only when its oldest entry is the oldest that remains.
+        /// An item of the merge heap. A chunk is decoded only when its oldest entry reaches the top.
         #[derive(PartialEq, Eq, PartialOrd, Ord)]
         enum Next {
             Chunk { slot: u16, at: usize },
@@ -213,7 +214,7 @@ impl Index {
         !damaged.is_empty()
     }
 
-    /// The present state, and the segments that it no longer needs.
+    /// A checkpoint of the current state, and the ids of the segments that it no longer needs.
     pub(crate) fn checkpoint(&self, run: Run) -> (Checkpoint, Vec<u64>) {
         let written = self.segments.iter().filter(|(_, segment)| segment.bytes() > 0);
         let (obsolete, needed): (Vec<_>, Vec<_>) = written.partition(|(id, _)| self.segments.is_obsolete(*id));

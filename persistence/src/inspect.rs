@@ -1,6 +1,6 @@
-//! A look at a data directory from outside: is there a store, who holds it, and a copy to open instead of it.
+//! Inspects or copies a data directory without opening its store.
 //!
-//! Invariant: nothing in the directory is changed, and no lock is kept.
+//! Invariant: these functions do not modify the directory, and hold no lock after they return.
 
 use std::{
     fs::{self, File, TryLockError},
@@ -13,15 +13,15 @@ use crate::{
     legacy::SYNC_COUNT_FILE,
 };
 
-/// Whether `dir` holds a store, good or not.
+/// Whether `dir` contains a store, intact or not.
 pub fn holds_store(dir: &Path) -> bool {
     dir.join(STORE_DIR).is_dir()
 }
 
-/// Whether a process uses the store in `dir` now.
+/// Whether a process is using the store in `dir`.
 ///
 /// # Errors
-/// The lock file is there and cannot be asked.
+/// The lock file exists but its lock cannot be tested.
 pub fn is_in_use(dir: &Path) -> io::Result<bool> {
     let lock = match File::open(dir.join(LOCK_FILE)) {
         Ok(lock) => lock,
@@ -35,7 +35,7 @@ pub fn is_in_use(dir: &Path) -> io::Result<bool> {
     }
 }
 
-/// Bytes of the files of the store in `dir`.
+/// The total size of the store's files in `dir`.
 ///
 /// # Errors
 /// A file could not be read.
@@ -48,11 +48,11 @@ pub fn store_bytes(dir: &Path) -> io::Result<u64> {
     Ok(bytes)
 }
 
-/// Copies the store in `dir` into `to`, an empty directory. Of a store in use the copy may look damaged. The sync count of
-/// schema 3 is not copied, so that such a copy opens with what it holds.
+/// Copies the store in `dir` into the empty directory `to`. The copy of a store that is in use may appear damaged. The
+/// sync count of schema 3 is not copied, so that such a copy still opens with the data it has.
 ///
 /// # Errors
-/// A file could not be read or written; what was copied is left in `to`.
+/// A file could not be read or written. Files that were already copied remain in `to`.
 pub fn copy_store(dir: &Path, to: &Path) -> io::Result<()> {
     walk(&dir.join(STORE_DIR), &mut |file| {
         if file.ends_with(SYNC_COUNT_FILE) {

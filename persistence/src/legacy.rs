@@ -1,10 +1,11 @@
-//! Migrates a store of schema 2 or 3, in which sled held numbered blocks of records in one tree per stretch of time.
+//! Migrates a store of schema 2 or 3, in which sled held numbered blocks of records in one tree per time interval.
 //!
 //! Invariants:
-//! - The old store is verified as its own version did at every open: no block and no sync may be missing.
-//! - Its content is only read. The generation, the clean flag and the values of `put_meta` carry over, so rooms keep their
-//!   epochs.
-//! - Memory is bounded. The page cache of sled evicts almost nothing during a scan, so the database is reopened regularly.
+//! - The old store gets the same verification as its own version ran at every open: no block and no sync may be
+//!   missing.
+//! - Its content is only read. The generation, the clean flag and the values of `put_meta` carry over, so rooms keep
+//!   their epochs.
+//! - Memory is bounded. sled's page cache evicts almost nothing during a scan, so the database is reopened regularly.
 
 pub(crate) mod format;
 #[cfg(test)]
@@ -31,11 +32,11 @@ use crate::{
 /// The file beside the database that counts its syncs.
 pub(crate) const SYNC_COUNT_FILE: &str = "synced";
 const JOURNAL_FILES: [&str; 2] = ["journal-0", "journal-1"];
-/// The name of both the tree and the key of the seal.
+/// The tree and key of the seal: a row with the sync count, the last synced block and a checksum of the ledger.
 const SEAL: &str = "seal";
 /// A block is stored in pieces of this size, and ends with a shorter one.
 const PIECE_BYTES: usize = 9 * 1024;
-/// The database is reopened after so many bytes were read.
+/// The database is reopened after this many bytes have been read.
 const REOPEN_BYTES: usize = if cfg!(test) { 256 * 1024 } else { 32 * 1024 * 1024 };
 
 /// Copies the content of `old` into the empty `volume`, durably.
@@ -52,7 +53,7 @@ pub(crate) fn migrate(old: Database, options: Options, volume: Arc<dyn Volume>, 
     if last_block < last_synced {
         return Err(Fault::Damaged(format!("the blocks after {last_block} are missing")));
     }
-    // The blocks may hold a part of these writes already. Repeating a write changes nothing.
+    // The blocks may already contain some of the journal's writes. That is harmless, because writes are idempotent.
     let journals = JOURNAL_FILES.iter().map(|name| Ok(Journal::decode(&read_optional(&dir.join(name))?)));
     let journal = journals.collect::<io::Result<Vec<_>>>()?.into_iter().max_by_key(|journal| journal.turn);
     let waiting = journal.unwrap_or_default().entries.into_iter().filter(|(after, _)| *after >= last_synced);
@@ -65,9 +66,9 @@ pub(crate) fn migrate(old: Database, options: Options, volume: Arc<dyn Volume>, 
         .map_err(Fault::in_new_store)
 }
 
-/// The ledger and the last block that was synced. The oldest stores have no seal.
+/// Reads the ledger (the metadata tree) and the number of the last synced block. The oldest stores have no seal.
 fn read_ledger(old: &Database) -> Result<(Ledger, u64), Fault> {
-    let damaged = || Fault::Damaged("its table of metadata is not what was written".to_owned());
+    let damaged = || Fault::Damaged("its metadata has a wrong checksum or invalid rows".to_owned());
     let rows = old.rows(schema::TREE)?;
     let seal = old.rows(SEAL)?.remove(SEAL.as_bytes());
     let (syncs, last_synced) = seal.map_or(Some((0, 0)), |seal| format::seal(&seal, &rows)).ok_or_else(damaged)?;

@@ -1,11 +1,13 @@
-//! Recent history of slots on disk: append-only segment files, with a catalog in sled.
+//! Stores the recent message history of slots on disk: append-only segment files, with a catalog in sled.
 //!
 //! Invariants:
-//! - This crate knows slots, rooms and offsets; what a record means is the caller's business. It imports no other crate
-//!   of the workspace and no runtime.
+//! - This crate knows slots, rooms and offsets, but never interprets a record's body. It depends on no other crate of
+//!   the workspace and on no async runtime.
 //! - Only [`open`] and [`Store::close`] block. Every other call queues its work and returns.
-//! - All writes form one ordered log. A write is durable one commit later (50 ms), and a crash keeps a prefix of the log.
-//! - The store may lose everything (a damaged store is quarantined), but it reports the loss and never returns a wrong byte.
+//! - All writes form one ordered log. A write is durable after the next group commit (every 50 ms by default), and a
+//!   crash preserves a prefix of the log.
+//! - The store may lose all its data (a damaged store is quarantined), but it reports the loss and never returns
+//!   corrupt data.
 //!
 //! | Layer | Modules |
 //! |---|---|
@@ -83,19 +85,20 @@ pub const MARKER_BYTES_MAX: usize = 64;
 #[deprecated(note = "most of `Config::max_bytes` now holds live history")]
 pub const SPACE_FACTOR: u64 = 4;
 
-/// A store on disk.
+/// The configuration of an on-disk store.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Config {
     /// The data directory. The store lives in `history` below it, damaged ones in `quarantine-<n>`.
     pub dir: PathBuf,
     /// A record is dropped within ten seconds after its [`Record::time_ms`] is this old, or earlier if the store is full.
     pub retention: Duration,
-    /// What the files may take, quarantined stores included. A full store first reclaims the space of dead records, and then
-    /// evicts the oldest live ones.
+    /// The limit on the total size of the files, including quarantined stores. A full store first reclaims the space of
+    /// dead records, and then evicts the oldest live ones.
     pub max_bytes: u64,
     /// How long an accepted record may wait for its group commit.
     pub commit_interval: Duration,
-    /// Bytes accepted and not yet durable. Full policy: the append is refused with [`AppendError::QueueFull`].
+    /// The limit on bytes that are accepted but not yet durable. Beyond it, appends fail with
+    /// [`AppendError::QueueFull`].
     pub queue_bytes: usize,
     /// How long sled may take to open a small database on a disk that responds, before that database counts as damaged; at
     /// least ten seconds. Loading the history has no time limit.
@@ -105,7 +108,7 @@ pub struct Config {
 }
 
 impl Config {
-    /// The defaults of the design for a data directory.
+    /// The default configuration for a data directory.
     pub fn new(dir: impl AsRef<Path>) -> Config {
         Config {
             dir: dir.as_ref().to_path_buf(),
@@ -119,60 +122,60 @@ impl Config {
     }
 }
 
-/// What holds the records.
+/// The storage backend.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Kind {
     /// Files that survive the process.
     Sled(Config),
-    /// The same behaviour in memory: nothing survives, nothing is promised to.
+    /// The same behaviour in memory. All records are lost when the process exits.
     Memory {
-        /// As [`Config::retention`].
+        /// The same as [`Config::retention`].
         retention: Duration,
-        /// The memory that history may take.
+        /// The memory limit for history.
         max_bytes: u64,
-        /// As [`Config::queue_bytes`].
+        /// The same as [`Config::queue_bytes`].
         queue_bytes: usize,
     },
 }
 
-/// One stored message: key fields that the store orders by, and a body that it never looks into.
+/// One stored message: the key fields that order it, and an opaque body.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Record {
     /// The slot of the room.
     pub slot: u16,
-    /// `namespace`, a zero byte, `room`; 1 to [`ROOM_BYTES_MAX`] bytes.
+    /// The room key: the namespace, a zero byte and the room name; 1 to [`ROOM_BYTES_MAX`] bytes.
     pub room: Bytes,
     /// Offset in the slot. Records may arrive in any order, and a later one supersedes an earlier one with the same slot,
     /// room and offset.
     pub n: u64,
-    /// Wall time of the message in Unix milliseconds. Expiry and eviction go by it, oldest first.
+    /// The wall time of the message in Unix milliseconds. Expiry and eviction remove the oldest records first.
     pub time_ms: u64,
-    /// The message.
+    /// The encoded message.
     pub body: Bytes,
 }
 
-/// What [`open`] found.
+/// The result of [`open`]: the store, and the state that it found on disk.
 #[derive(Debug)]
 pub struct Opened {
-    /// The handle.
+    /// The handle of the open store.
     pub store: Store,
-    /// Higher than every generation this directory ever had, and at least `now_ms`; durable before `open` returned, unless
-    /// the disk could not be used.
+    /// The generation of this run: higher than all earlier generations of this directory, and at least `now_ms`. It is
+    /// durable when `open` returns, unless the disk was unusable.
     pub generation: u64,
-    /// The last stop was a [`Store::close`] that succeeded: nothing accepted is missing. False on a first start and after
-    /// a quarantine, where there is nothing to go on from.
+    /// Whether the last run ended with a successful [`Store::close`], so that no accepted write is missing. False on a
+    /// first start and after a quarantine.
     pub clean: bool,
-    /// Slot to the highest `n` it ever held (records that retention dropped meanwhile count). `None` if the disk could not
-    /// be used ([`Store::status`] says why): it may hold any number, and will be read again later.
+    /// The highest offset that each slot ever held, including records that retention has since removed. `None` if the
+    /// disk was unusable ([`Store::status`] has the reason): the offsets are then unknown, and the store retries later.
     pub heads: Option<BTreeMap<u16, u64>>,
-    /// Slot to the value of its last [`Store::put_meta`] that became durable in the life before this one. It is gone from
-    /// the disk now: what a slot is to find next time has to be written again.
+    /// The last durable [`Store::put_meta`] value of each slot from the previous run. Opening removes these values from
+    /// the disk, so they must be written again for the next run.
     pub meta: BTreeMap<u16, Bytes>,
     /// Where the store was moved because it was damaged or too old to migrate; this store then started empty.
     pub quarantined: Option<PathBuf>,
 }
 
-/// What [`open`] found of one slot.
+/// The state of one slot when the store was opened.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct SlotInventory {
@@ -182,7 +185,7 @@ pub struct SlotInventory {
     pub marker: Option<Bytes>,
 }
 
-/// A question for [`Store::read`]: records of one room with `after < n <= upto`.
+/// A request for [`Store::read`]: the records of one room with `after < n <= upto`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Query {
     /// The slot of the room.
@@ -191,28 +194,29 @@ pub struct Query {
     pub room: Bytes,
     /// Exclusive lower bound.
     pub after: u64,
-    /// Inclusive upper bound; `u64::MAX` asks for everything.
+    /// Inclusive upper bound; `u64::MAX` for no bound.
     pub upto: u64,
-    /// Most records to return.
+    /// The maximum number of records to return.
     pub limit: usize,
-    /// Most body bytes to return; the first record is returned even when it alone is larger.
+    /// The maximum total size of the returned bodies. The first record is returned even if it is larger.
     pub max_bytes: usize,
-    /// True: the newest `limit` records of the range. False: the oldest.
+    /// Whether to return the newest `limit` records of the range instead of the oldest.
     pub newest: bool,
-    /// Retention by count: only the room's newest so many records exist. `usize::MAX` asks for all that are kept.
+    /// Retention by count: only this many of the room's newest records are visible. `usize::MAX` for no limit.
     pub keep: usize,
 }
 
-/// The answer to a [`Query`].
+/// The result of a [`Query`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Page {
-    /// Ascending `n`, contiguous at the requested end of the range.
+    /// The records in ascending `n`, contiguous from the requested end of the range.
     pub records: Vec<Record>,
-    /// The range holds more than this.
+    /// Whether the range contains further records.
     pub more: bool,
-    /// Damaged records that the read met. They are in no page, and a page ends before one unless it would be empty.
+    /// The number of damaged records encountered. They are never returned, and a non-empty page ends before one.
     pub damaged: u64,
-    /// The highest `n` of this slot that retention (or the loss of the disk at runtime) may have taken; 0 = nothing was.
+    /// The highest offset of this slot that may have been removed by retention or lost with the disk at runtime; 0 if
+    /// none.
     pub trimmed_through: u64,
 }
 
@@ -233,13 +237,13 @@ impl From<Cursor> for u64 {
     }
 }
 
-/// A part of the answer to [`Store::scan`].
+/// One page of the result of [`Store::scan`] or [`Store::scan_slot`].
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ScanPage {
-    /// Ascending by slot, then by `n`.
+    /// The records, sorted by slot and then by `n`.
     pub records: Vec<Record>,
-    /// Where the next part begins; `None` = this was the last.
+    /// The cursor for the next page; `None` on the last page.
     pub next: Option<Cursor>,
-    /// Damaged records that were left out.
+    /// The number of damaged records that were skipped.
     pub damaged: u64,
 }

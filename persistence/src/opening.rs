@@ -26,7 +26,7 @@ use crate::{
     watchdog::Watchdog,
 };
 
-/// What a session that failed leaves to the next one.
+/// The state that a failed session passes to the next one.
 struct Previous {
     checkpoint: Arc<Checkpoint>,
     /// The frame after the last durable one.
@@ -35,7 +35,7 @@ struct Previous {
     heads: BTreeMap<u16, u64>,
 }
 
-/// What a disk held when it was opened.
+/// The state that was found on disk at an open.
 #[derive(Debug, Default)]
 pub(crate) struct Found {
     pub(crate) clean: bool,
@@ -44,7 +44,7 @@ pub(crate) struct Found {
     pub(crate) inventory: BTreeMap<u16, SlotInventory>,
 }
 
-/// Content that an open had to give up.
+/// How an open lost the store's content.
 #[derive(Debug)]
 pub(crate) enum Loss {
     Quarantined(PathBuf),
@@ -72,12 +72,12 @@ impl Opener {
         *self.generation.get_or_insert_with(|| self.location.noted_generation().next(0, now_ms))
     }
 
-    /// What the last attempt gave up, even if it failed afterwards.
+    /// Takes the data loss of the last open attempt, which is reported even if that attempt then failed.
     pub(crate) fn take_loss(&mut self) -> Option<Loss> {
         self.loss.take()
     }
 
-    /// Notes where a session ended.
+    /// Records where a session ended, for the next open.
     pub(crate) fn remember(&mut self, index: &Index, checkpoint: Arc<Checkpoint>, end_frame: u64) {
         let (next_segment, heads) = (index.segments().next_id(), index.heads());
         self.previous = Some(Previous { checkpoint, end_frame, next_segment, heads });

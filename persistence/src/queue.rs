@@ -1,11 +1,13 @@
-//! What the handles and the threads of a store share: accepted writes, waiting reads and confirmations, and the status.
+//! The state shared by a store's handles and threads: accepted writes, pending reads and confirmations, and the status.
 //!
 //! Invariants:
-//! - Writes are numbered in the order of acceptance. A write stays here until it is durable, so that it can be written again
-//!   after a failure.
-//! - Only the current session moves the positions. A thread of an abandoned session gets [`Fault::Abandoned`].
-//! - A forget is not written while a read that was accepted before it is unanswered.
-//! - The lock is never held during I/O or a callback. It may be taken while the index is locked, but not the other way round.
+//! - Writes are numbered in the order of acceptance. A write stays queued until it is durable, so that it can be
+//!   written again after a failure.
+//! - Only the current session advances the written and durable positions. A thread of an abandoned session gets
+//!   [`Fault::Abandoned`].
+//! - A forget (a deletion) is not written until all reads accepted before it have completed.
+//! - The lock is never held during I/O or a callback. It may be taken while the index is locked, but not the other way
+//!   round.
 
 use std::{
     collections::VecDeque,
@@ -24,18 +26,18 @@ use crate::{
     write::Write,
 };
 
-/// Reads that may wait at once. Full policy: refused with [`ReadError::QueueFull`].
+/// The maximum number of queued reads. Further reads fail with [`ReadError::QueueFull`].
 pub const QUEUED_READS_MAX: usize = 1024;
 
-/// Queued bytes that are written without waiting for the commit interval.
+/// When this many bytes are queued, they are written without waiting for the commit interval.
 pub(crate) const BATCH_BYTES: usize = 1024 * 1024;
 
-/// Whether the store can be relied upon.
+/// The health of the store.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Status {
     /// Appends are accepted and become durable.
     Ok,
-    /// The disk is not usable (or the store was closed); what is appended waits. The text is the reason, for people.
+    /// The disk is unusable or the store is closed, with a human-readable reason. Accepted writes wait in the queue.
     Degraded(Arc<str>),
 }
 
@@ -43,13 +45,13 @@ pub enum Status {
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Trouble {
     Closed,
-    /// From a failure until the writes that were queued at the reopen are durable.
+    /// Set from a disk failure until the writes that were queued at the reopen are durable.
     Failed,
     Stalled,
     Full,
 }
 
-/// How the store was asked to stop.
+/// How the store was stopped.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Stop {
     Close,
@@ -67,7 +69,7 @@ pub(crate) enum Request {
     Scan(Box<dyn Fn(u16) -> bool + Send>, Cursor, usize, Reply<ScanPage>),
 }
 
-/// What the writer does next.
+/// The writer thread's next action.
 pub(crate) enum Work {
     Write(Vec<Write>),
     /// Writes are waiting for the commit interval.
@@ -89,10 +91,10 @@ struct State {
     /// [`Trouble::Failed`] ends when the writes below this number are durable.
     recovered_at: Option<u64>,
     session: u64,
-    /// Each with the number of writes that were accepted before it.
+    /// Pending confirmations, each with the number of writes that were accepted before it.
     confirmations: VecDeque<(u64, Confirmation)>,
     requests: VecDeque<(u64, Request)>,
-    /// That number for the request that is being answered.
+    /// For the request being served, the number of writes that were accepted before it.
     reading: Option<u64>,
     writer_waits_for_read: bool,
     troubles: [Option<Arc<str>>; 4],
@@ -226,7 +228,7 @@ impl Queue {
         Ok(if batch.is_empty() { Work::Idle } else { Work::Write(batch) })
     }
 
-    /// The next `count` writes are in the files and in the index.
+    /// Records that the next `count` writes are in the files and in the index.
     pub(crate) fn mark_written(&self, session: u64, count: usize) {
         let Ok(mut state) = self.lock_for(session) else { return };
         let first = to_usize(state.written - state.durable);
@@ -234,13 +236,14 @@ impl Queue {
         state.written += count as u64;
     }
 
-    /// The number of writes that are written, if not all of them are durable.
+    /// The number of writes written so far; `None` if all of them are durable.
     pub(crate) fn written_unsynced(&self) -> Option<u64> {
         let state = lock(&self.state);
         Some(state.written).filter(|written| *written > state.durable)
     }
 
-    /// The writes below number `durable`, and the frames below `frame`, are durable.
+    /// Records that the writes below number `durable` and the frames below `frame` are durable, and completes their
+    /// confirmations.
     pub(crate) fn mark_durable(&self, session: u64, durable: u64, frame: u64) -> Result<(), Fault> {
         let mut state = self.lock_for(session)?;
         let count = to_usize(durable.saturating_sub(state.durable));
@@ -273,7 +276,8 @@ impl Queue {
         state.session
     }
 
-    /// Ends the session: all that is not durable will be written again. Returns the frame after the last durable one.
+    /// Ends the session, so that all writes that are not durable will be written again. Returns the frame after the
+    /// last durable one.
     pub(crate) fn end_session(&self) -> u64 {
         let mut state = lock(&self.state);
         state.session += 1;
@@ -297,7 +301,7 @@ impl Queue {
         lock(&self.state).writes.iter().filter_map(|(write, _)| write.message()).count()
     }
 
-    /// Whether all writes are durable and all reads are answered.
+    /// Whether all writes are durable and all reads have completed.
     pub(crate) fn is_drained(&self) -> bool {
         let state = lock(&self.state);
         state.writes.is_empty() && state.requests.is_empty() && state.reading.is_none()
@@ -310,7 +314,8 @@ impl Queue {
         lock(&self.state).reason().cloned().map_or(Status::Ok, Status::Degraded)
     }
 
-    /// Sets or clears a trouble, and returns whether that is a change. Setting one fails all waiting confirmations.
+    /// Sets or clears one cause of degradation, and returns whether that is a change. Setting one fails all pending
+    /// confirmations.
     pub(crate) fn set_trouble(&self, trouble: Trouble, reason: Option<&dyn std::fmt::Display>) -> bool {
         let mut state = lock(&self.state);
         let before = std::mem::replace(&mut state.troubles[trouble as usize], reason.map(|it| it.to_string().into()));

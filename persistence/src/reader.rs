@@ -1,6 +1,6 @@
-//! The thread that answers reads and scans. It waits for neither writes nor syncs.
+//! The thread that serves reads and scans. It waits for neither writes nor syncs.
 //!
-//! Invariant: every accepted request gets exactly one reply, also while the store has no disk and after it was stopped.
+//! Invariant: every accepted request gets exactly one reply, even while the store has no disk or after it was stopped.
 
 use std::{
     io,
@@ -54,7 +54,7 @@ impl Reader {
         lock(&self.failure).is_some()
     }
 
-    /// Fails the present request, for which the writer no longer waits, and lets the thread end after it.
+    /// Fails the current request so that the writer stops waiting for it, and makes the thread exit afterwards.
     pub(crate) fn retire(&self, fault: &Fault) {
         self.replaced.store(true, Relaxed);
         self.queue.end_request();
@@ -133,7 +133,7 @@ impl Reader {
         let answer = match (session, queue.status()) {
             (Some(session), _) => {
                 let queued = &|filter: &dyn Fn(&_) -> bool| queue.unwritten(accepted, filter);
-                // The queue is rewound when a session ends, so an answer counts only if the session outlasted it.
+                // The queue is rewound when a session ends, so a result is valid only if the session is still running.
                 let answer = read(&Reading { disk: session.disk(), queued, on_damage: &on_damage });
                 answer.and_then(|it| session.disk().watchdog().check().map(|()| it)).map_err(|fault| {
                     let reason = fault.to_string().into();

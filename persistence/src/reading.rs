@@ -1,7 +1,7 @@
-//! Answers reads and scans from the index and from the writes that are still queued.
+//! Executes reads and scans against the index and the writes that are still queued.
 //!
-//! A request first selects its records while the index is locked, and then reads their bodies without the lock. If compaction
-//! moved a record in between, or a body turns out to be damaged, it selects again.
+//! A request first selects its records while the index is locked, and then reads their bodies without the lock. If
+//! compaction moved a record in between, or a body turns out to be damaged, it selects again.
 //!
 //! Invariant: every body is verified against its checksum, and a damaged one is counted instead of returned.
 
@@ -20,7 +20,7 @@ use crate::{
 
 /// The most records in one page of a scan, however small they are.
 const SCAN_RECORDS_MAX: usize = 16 * 1024;
-/// The cursor of a scan of many slots holds the slot above this many bits of an offset.
+/// A multi-slot scan cursor holds the offset in this many low bits, and the slot above them.
 const OFFSET_BITS: u32 = 48;
 
 /// Returns the writes that were accepted before the request, are not in the index yet, and pass a filter.
@@ -29,7 +29,7 @@ pub(crate) type Queued<'a> = &'a dyn Fn(&dyn Fn(&Write) -> bool) -> Vec<Write>;
 /// The queued writes of one slot, which take precedence over the index.
 #[derive(Default)]
 struct Overlay {
-    /// An empty key stands for the whole slot.
+    /// The rooms with a queued deletion. An empty key stands for the whole slot.
     forgotten: BTreeSet<Bytes>,
     records: BTreeMap<u64, Vec<Record>>,
 }

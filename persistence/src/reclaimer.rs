@@ -1,6 +1,6 @@
-//! The thread that frees space and saves checkpoints: expiry, compaction, eviction, and the last checkpoint of a stop.
+//! The thread that frees space and saves checkpoints: expiry, compaction, eviction, and the final checkpoint at a stop.
 //!
-//! Invariant: a full store gives up quarantined stores first, then dead records, and live records last, the oldest first.
+//! Invariant: a full store first deletes quarantined stores, then dead records, and finally its oldest live records.
 
 use std::time::Duration;
 

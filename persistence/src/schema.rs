@@ -1,10 +1,10 @@
 //! The schema number, which every version reads from the sled database at the top of `history/`.
 //!
-//! Up to schema 3 that database held the whole history. Now it holds only the number, which makes older versions refuse the
-//! store and leave it alone.
+//! In schemas up to 3 that database holds the whole history. In later schemas it holds only the number, which makes
+//! older versions refuse the store and leave it unchanged.
 //!
-//! Invariant: sled pads its file to half a megabyte when it opens it again. So the file `schema` holds a checksum of the
-//! database, and sled is asked only if that does not match.
+//! sled pads its file to half a megabyte when it reopens it. To avoid that, the file `schema` holds a checksum of the
+//! database, and the database is opened only if the checksum does not match.
 
 use std::{fs, path::Path};
 
@@ -52,7 +52,7 @@ pub(crate) fn create(root: &Path, options: Options) -> Result<(), Fault> {
     stamp(root)
 }
 
-/// Notes that the closed database in `root` holds the current schema.
+/// Writes the checksum file which records that the closed database in `root` has the current schema.
 pub(crate) fn stamp(root: &Path) -> Result<(), Fault> {
     Ok(fs::write(root.join(STAMP_FILE), stamp_of(root)?)?)
 }

@@ -22,16 +22,16 @@ use crate::{
 /// How long a thread sleeps when nothing wakes it.
 pub(crate) const IDLE: Duration = Duration::from_secs(1);
 
-/// What the threads of one session share.
+/// The state shared by the threads of one session.
 pub(crate) struct Session {
     id: u64,
     generation: u64,
     disk: Disk,
     queue: Arc<Queue>,
     clock: WallClock,
-    /// The batch for which the writer is waiting for space.
+    /// The size of the batch for which the writer is waiting for space.
     demand: Mutex<Demand>,
-    /// `Ok` after the last checkpoint of a store that was stopped.
+    /// How the session ended. `Ok` means that the store was stopped and saved its final checkpoint.
     outcome: Mutex<Option<Result<(), Fault>>>,
 }
 
@@ -78,7 +78,7 @@ impl Session {
         lock(&self.outcome).take()
     }
 
-    /// One group commit: syncs what is written, releases it from the queue and answers its confirmations.
+    /// Runs one group commit: syncs the written data, removes it from the queue and completes its confirmations.
     pub(crate) fn commit(&self) -> Result<(), Fault> {
         let start = clock::now();
         let (written, frame) = self.disk.sync(|| self.queue.written_unsynced())?;

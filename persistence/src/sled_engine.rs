@@ -1,10 +1,12 @@
-//! sled 0.34.7, which no other file names.
+//! A wrapper around sled 0.34.7. No other module uses sled directly.
 //!
-//! Invariants, each the answer to a fault of sled:
-//! - Every call runs inside `catch_unwind`, and an open runs on a helper thread: on damaged files sled panics or hangs.
-//! - There is no background flush, and callers flush after every few dozen kilobytes. With many write buffers in flight, all
-//!   I/O threads of sled can wait for the segment lock while its holder waits for a truncation that is queued behind them.
-//! - Its flush does not make the length of the file durable, so [`Database::sync`] syncs the file once more.
+//! It works around these sled problems:
+//! - On damaged files sled panics or hangs. Every call therefore runs inside `catch_unwind`, and an open runs on a
+//!   helper thread.
+//! - With many write buffers in flight, all of sled's I/O threads can wait for the segment lock while its holder waits
+//!   for a truncation that is queued behind them. So there is no background flush, and callers flush after every few
+//!   dozen kilobytes.
+//! - sled's flush does not make the length of the file durable, so [`Database::sync`] syncs the file again.
 
 use std::{
     collections::BTreeMap,
@@ -24,15 +26,15 @@ use crate::{clock, error::Fault};
 pub(crate) const MAIN_FILE: &str = "db";
 /// The file that holds its settings.
 pub(crate) const SETTINGS_FILE: &str = "conf";
-/// The size of sled's own segments unless it is configured.
+/// sled's default segment size.
 pub(crate) const DEFAULT_SEGMENT_BYTES: usize = 512 * 1024;
 
-/// A handle that was dropped keeps its lock until the threads of sled are done with it.
+/// Attempts to take the database lock. A dropped handle keeps the lock until sled's threads have finished.
 const LOCK_RETRIES: u32 = 200;
 const LOCK_RETRY_PAUSE: Duration = Duration::from_millis(10);
 /// The timeout of an open is counted in waits of this length.
 const OPEN_TICK: Duration = Duration::from_millis(100);
-/// A disk that needs longer for one small sync explains a slow open.
+/// If one small sync takes longer than this, a slow open is attributed to the disk and not to damage.
 const RESPONSIVE: Duration = Duration::from_millis(500);
 
 /// A key with its new value, or `None` to remove it.
@@ -52,7 +54,7 @@ pub(crate) struct Options {
 /// An open database.
 pub(crate) struct Database {
     dir: PathBuf,
-    /// `None` only while it is dropped.
+    /// `None` only during `close` or `drop`.
     db: Option<sled::Db>,
 }
 
@@ -123,12 +125,12 @@ impl Database {
         })
     }
 
-    /// Makes what was flushed durable.
+    /// Makes the flushed data durable.
     pub(crate) fn sync(&self) -> Result<(), Fault> {
         Ok(File::open(self.dir.join(MAIN_FILE))?.sync_data()?)
     }
 
-    /// Closes a database that has not failed, and waits for that.
+    /// Closes a healthy database on the calling thread.
     pub(crate) fn close(mut self) -> Result<(), Fault> {
         let db = self.db.take();
         guard(|| {
@@ -192,9 +194,9 @@ fn guard<T>(call: impl FnOnce() -> sled::Result<T>) -> Result<T, Fault> {
     outcome?.map_err(translate)
 }
 
-/// sled reports its own findings (short files, bad checksums) as I/O errors of a few kinds, beside those of the system.
-/// It clones errors without their system number, so the kind decides. A lock that is still held is known by its text
-/// (the version is pinned).
+/// Classifies a sled error. sled reports corruption (short files, bad checksums) as I/O errors of a few kinds, and
+/// drops the OS error number when it clones an error, so the kind decides. A held lock is recognized by its message;
+/// the sled version is pinned.
 fn translate(error: sled::Error) -> Fault {
     match error {
         sled::Error::Io(error) if error.to_string().contains("could not acquire lock") => Fault::Busy,

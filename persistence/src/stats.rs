@@ -1,13 +1,13 @@
 //! Counters of the store, which any thread may read.
 //!
-//! Invariant: every counter only rises, except the gauges, which say so.
+//! All values increase monotonically, except those documented as gauges.
 
 use std::{
     sync::atomic::{AtomicU64, AtomicUsize, Ordering::Relaxed},
     time::Duration,
 };
 
-/// Upper bounds of the commit histogram, in milliseconds; one more class takes what is above.
+/// The upper bounds of the commit histogram's buckets, in milliseconds. A final bucket counts all longer commits.
 pub const COMMIT_BOUNDS_MS: [u64; 12] = [1, 2, 4, 8, 16, 32, 64, 128, 256, 512, 1024, 2048];
 
 /// A snapshot of the counters.
@@ -23,9 +23,9 @@ pub struct Stats {
     pub live_bytes: u64,
     /// Gauge: bytes the files take, refreshed every second.
     pub disk_bytes: u64,
-    /// Gauge: bytes that are free on their volume, likewise; 0 in memory.
+    /// Gauge: free bytes on the file system, refreshed every second; 0 for an in-memory store.
     pub free_bytes: u64,
-    /// Group commits by duration, in the classes of [`COMMIT_BOUNDS_MS`] (not cumulative).
+    /// Group commits by duration, in the buckets of [`COMMIT_BOUNDS_MS`] (not cumulative).
     pub commits: [u64; COMMIT_BOUNDS_MS.len() + 1],
     /// Time spent in commits, in microseconds.
     pub commit_micros: u64,
@@ -35,11 +35,11 @@ pub struct Stats {
     pub errors: u64,
     /// Times the store was opened again after an error.
     pub reopens: u64,
-    /// Times that a read met a record with a wrong checksum and left it out.
+    /// The number of times that a read skipped a record with a wrong checksum.
     pub damaged: u64,
     /// Gauge: how long the last open with its verification took, in microseconds.
     pub open_micros: u64,
-    /// Reads that were answered, with a page or an error.
+    /// Reads that completed, with a page or an error.
     pub reads: u64,
     /// Segments that were deleted.
     pub dropped_buckets: u64,
@@ -47,7 +47,7 @@ pub struct Stats {
     pub quarantines: u64,
 }
 
-/// The counters themselves.
+/// The atomic counters from which [`Stats`] is read.
 #[derive(Debug, Default)]
 pub(crate) struct Counters {
     pub(crate) appended_records: AtomicU64,

@@ -34,9 +34,9 @@ use crate::{
     write::Write,
 };
 
-/// [`Store::close`] gives up when the disk has made no progress for so many seconds.
+/// [`Store::close`] gives up when the disk has made no progress for this many seconds.
 const CLOSE_PATIENCE_SECONDS: u32 = 10;
-/// The largest body of a record or value of a meta. It keeps every length on disk within 32 bits.
+/// The maximum size of a record body or `put_meta` value. It keeps every length on disk within 32 bits.
 const BODY_BYTES_MAX: usize = 1024 * 1024 * 1024;
 
 /// The settings of a store that do not depend on where it is.
@@ -78,7 +78,7 @@ pub fn open(kind: Kind, now_ms: u64) -> Result<Opened, OpenError> {
     }
 }
 
-/// Opens the store at `location`. Errors name it `dir`.
+/// Opens the store at `location`. `dir` is used only in error messages.
 pub(crate) fn open_at(
     location: Box<dyn Location>,
     dir: PathBuf,
@@ -118,7 +118,7 @@ struct Handle {
     queue: Arc<Queue>,
     queue_bytes: usize,
     inventory: BTreeMap<u16, SlotInventory>,
-    /// Rises while the disk completes work.
+    /// A counter that increases whenever the disk completes an operation.
     progress: Arc<AtomicU64>,
     stopped: Mutex<Receiver<Result<(), CloseError>>>,
 }
@@ -202,7 +202,8 @@ impl Store {
         self.0.queue.push_request(Request::ScanSlot(slot, after, max_bytes, Box::new(reply)))
     }
 
-    /// Removes what was accepted of a room so far. No later read returns it, and its space is reclaimed.
+    /// Deletes all records of a room that were accepted so far. No later read returns them, and their space is
+    /// reclaimed.
     ///
     /// # Errors
     /// See [`AppendError`].
@@ -252,8 +253,8 @@ impl Store {
         self.0.inventory.clone()
     }
 
-    /// Rises whenever the running store loses durable content other than by retention or a forget: it was quarantined, its
-    /// files were deleted, or a read found damaged records. Costs one atomic load.
+    /// The number of times that the running store lost durable data other than by retention or deletion: it was
+    /// quarantined, its files were deleted, or a read found damaged records. Costs one atomic load.
     pub fn losses(&self) -> u64 {
         self.0.queue.counters.losses.load(Relaxed)
     }
@@ -263,7 +264,8 @@ impl Store {
         self.0.queue.counters.stalls.load(Relaxed)
     }
 
-    /// For the readiness check and the publish path; costs one atomic load while all is well.
+    /// The store's health, for the readiness check and the publish path. Costs one atomic load while the store is
+    /// healthy.
     pub fn status(&self) -> Status {
         self.0.queue.status()
     }
@@ -273,7 +275,7 @@ impl Store {
         self.0.queue.counters.queue_bytes.load(Relaxed)
     }
 
-    /// The counters.
+    /// A snapshot of the store's counters.
     pub fn stats(&self) -> Stats {
         self.0.queue.counters.snapshot()
     }
@@ -305,7 +307,7 @@ fn to_writes(records: Vec<Record>) -> Result<Vec<Write>, AppendError> {
     Ok(records.into_iter().map(Write::Record).collect())
 }
 
-/// The empty key stands for a whole slot, so no room has it.
+/// Validates a room key. The empty key is reserved: it stands for a whole slot.
 fn check_room(room: &[u8]) -> Result<(), AppendError> {
     if room.is_empty() { Err(AppendError::Unnamed) } else { check_len(room, ROOM_BYTES_MAX) }
 }

@@ -29,7 +29,8 @@ use crate::{
 /// The interval of the watchdog.
 pub(crate) const TICK: Duration = Duration::from_millis(500);
 const STALL_TICKS: u32 = 7;
-/// A stalled session is abandoned after so many ticks. The limit doubles each time, so that a very slow disk makes progress.
+/// A stalled session is abandoned after this many ticks. The limit doubles each time, so that a very slow disk makes
+/// progress.
 const ABANDON_TICKS: u32 = 16;
 const ABANDON_TICKS_MAX: u32 = 600;
 const BACKOFF_MIN: Duration = Duration::from_millis(500);

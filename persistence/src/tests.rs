@@ -92,7 +92,7 @@ impl Volume for Faulty<Arc<dyn Volume>> {
     }
     fn sync(&self, _: Option<FileId>) -> io::Result<()> {
         self.1.syncs.fetch_add(1, SeqCst);
-        // No test here cuts the power, so the time of a real sync would buy nothing.
+        // No test here simulates a power failure, so the real sync is skipped to save time.
         self.1.enter("sync")
     }
     fn truncate(&self, file: FileId, len: Option<u64>) -> io::Result<()> {
@@ -157,7 +157,7 @@ impl Rig {
         self.faults.trap.lock().unwrap().is_none()
     }
 
-    /// What a kill at this moment would leave.
+    /// A copy of the data directory as it would be if the process were killed now.
     fn killed(&self) -> Rig {
         let copy = Rig { settings: self.settings, ..Rig::new() };
         crate::copy_store(self.dir.path(), copy.dir.path()).unwrap();

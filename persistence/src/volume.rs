@@ -1,4 +1,4 @@
-//! What the store needs from the place that holds its bytes: files on a disk, memory, or a test double.
+//! The storage interface of the store, implemented by files on disk, by memory and by a test double.
 
 use std::{collections::BTreeMap, io, ops::Range, path::PathBuf, sync::Arc};
 
@@ -6,9 +6,10 @@ use bytes::Bytes;
 
 use crate::{checkpoint::Checkpoint, error::Fault, frame::FileId, generation::Noted};
 
-/// With less free space on the file system no batch is written. The rest is left for checkpoints and compaction.
+/// The free space that the file system needs before a batch is written. It is reserved for checkpoints and compaction.
 pub(crate) const WRITE_FREE_BYTES: u64 = 32 * 1024 * 1024;
-/// With less free space sled is not used: after a failed write its handle is dead and may block when it is dropped.
+/// The free space that the file system needs before sled is used. After a failed write, sled's handle is unusable and
+/// may block when dropped.
 pub(crate) const CATALOG_FREE_BYTES: u64 = 8 * 1024 * 1024;
 
 /// Bytes in the data directory that are not segments.
@@ -26,7 +27,7 @@ impl Overhead {
         4 * row_bytes + 128 * 1024
     }
 
-    /// The most that the fixed files and the catalog take, which is while the catalog is being replaced.
+    /// The peak size of the fixed files and the catalog, reached while the catalog is being replaced.
     pub(crate) fn peak(&self, row_bytes: u64) -> u64 {
         let allowance = Overhead::catalog_allowance(row_bytes);
         self.fixed + self.catalog.max(allowance) + allowance
@@ -47,7 +48,7 @@ pub(crate) trait Volume: Send + Sync {
     /// Makes the content of a file durable; with `None`, the names of the files.
     fn sync(&self, file: Option<FileId>) -> io::Result<()>;
 
-    /// Shortens a file; to `None` deletes it.
+    /// Truncates a file to `len`, or deletes it if `len` is `None`.
     fn truncate(&self, file: FileId, len: Option<u64>) -> io::Result<()>;
 
     /// All files, with their lengths.
@@ -59,14 +60,14 @@ pub(crate) trait Volume: Send + Sync {
     /// Free bytes on the file system; [`Fault::Gone`] if the store is no longer where it was opened.
     fn free_bytes(&self) -> Result<u64, Fault>;
 
-    /// `None` if there are no files. This call does not block.
+    /// The space used by files other than segments; `None` for an in-memory volume. This call does not block.
     fn overhead(&self) -> Option<Overhead>;
 
     /// Deletes the oldest quarantined store.
     fn delete_quarantine(&self);
 }
 
-/// Where a volume comes from, at the start and again after a failure.
+/// Opens a store's volume, at the start and again after a failure.
 pub(crate) trait Location: Send {
     /// Opens the volume, creating or migrating it if necessary.
     fn attach(&mut self) -> Result<Arc<dyn Volume>, Fault>;
@@ -77,9 +78,9 @@ pub(crate) trait Location: Send {
     /// Moves the store away, so that the next `attach` creates an empty one. Returns where it went.
     fn quarantine(&mut self) -> Result<PathBuf, Fault>;
 
-    /// The generation that is noted outside the store.
+    /// Reads the generation file, which is kept outside the store.
     fn noted_generation(&self) -> Noted;
 
-    /// Notes a generation that is durable in the store.
+    /// Writes the generation file. The generation must already be durable in the store.
     fn note_generation(&mut self, generation: u64) -> Result<(), Fault>;
 }

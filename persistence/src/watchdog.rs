@@ -31,7 +31,7 @@ impl Watchdog {
         Watchdog { progress, ..Watchdog::default() }
     }
 
-    /// Runs a call that does work.
+    /// Runs a monitored call, and counts its success as progress.
     pub(crate) fn run<T, E: Into<Fault>>(
         &self,
         name: &'static str,
@@ -43,7 +43,7 @@ impl Watchdog {
         })
     }
 
-    /// Runs a call that reports its own progress, or makes none.
+    /// Runs a monitored call that reports its own progress, if any, through the callback.
     pub(crate) fn run_steps<T>(
         &self,
         name: &'static str,

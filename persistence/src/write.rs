@@ -45,7 +45,7 @@ impl Write {
         }
     }
 
-    /// What it adds to [`crate::Store::queued_bytes`].
+    /// The bytes that this write adds to [`crate::Store::queued_bytes`].
     pub(crate) fn cost(&self) -> usize {
         OVERHEAD_BYTES
             + match self {

@@ -53,7 +53,7 @@ pub(crate) fn sync(session: &Session) -> Result<(), Fault> {
 
 fn write_batch(session: &Session, mut batch: Vec<Write>) -> Result<(), Fault> {
     let (queue, disk, count) = (session.queue(), session.disk(), batch.len());
-    // A record that is larger than a batch comes alone.
+    // A record that is larger than the batch size is always the only write in its batch.
     if let [write] = &batch[..]
         && let Some(record) = write.message()
         && write.item().size() > disk.space()?.capacity()

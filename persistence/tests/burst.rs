@@ -1,4 +1,4 @@
-//! The short form of `cargo xtask store-burst`: unpaced bursts into the smallest store that is promised to work.
+//! A short version of `cargo xtask store-burst`: unpaced bursts into a store of the smallest supported size.
 #![allow(clippy::unwrap_used, clippy::disallowed_methods, reason = "a test")]
 
 #[path = "../examples/burst/load.rs"]

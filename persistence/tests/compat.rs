@@ -1,7 +1,8 @@
-//! Data directories that real nodes wrote must open whole, with everything that keeps their epochs.
+//! Data directories written by real nodes must open without loss, including the metadata that preserves room epochs.
 //!
-//! Each fixture is the data directory of one node after SIGTERM, one file per line as `path hex`. The node had received the
-//! messages `"<room> 1"` to `"<room> 4"` for each of [`ROOMS`]. A new schema adds its fixture, and none is ever changed.
+//! Each fixture is the data directory of one node after SIGTERM, one file per line as `path hex`. The node had received
+//! the messages `"<room> 1"` to `"<room> 4"` for each of [`ROOMS`]. A new schema adds a fixture; existing fixtures
+//! never change.
 #![allow(clippy::unwrap_used, reason = "a test")]
 
 use std::{fs, path::Path, sync::mpsc};

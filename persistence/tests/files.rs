@@ -1,4 +1,4 @@
-//! The store on real files: what survives a restart, what damage does, who may open it.
+//! Tests of the store on real files: restarts, damaged files and the directory lock.
 #![allow(clippy::unwrap_used, reason = "a test")]
 
 use std::{
@@ -52,7 +52,7 @@ fn a_second_store_in_the_same_directory_is_refused() {
     assert!(matches!(second, Err(OpenError::Locked { .. })), "{second:?}");
     first.store.append(vec![record(1, 1)]).unwrap();
     first.store.close().unwrap();
-    assert_eq!(start(dir.path()).heads.unwrap()[&1], 1, "the refused one harmed nothing");
+    assert_eq!(start(dir.path()).heads.unwrap()[&1], 1, "the refused open must not affect the first store");
 }
 
 #[test]
@@ -163,7 +163,7 @@ fn a_store_in_memory_forgets_everything() {
     assert!(!second.clean && second.heads.unwrap().is_empty() && second.generation == 78);
 }
 
-/// A closed store of a few segments; returns the directory of its files.
+/// Creates and closes a store with a few segments, and returns the directory of its files.
 fn filled(dir: &Path) -> PathBuf {
     let config = Config { commit_interval: Duration::from_millis(1), ..Config::new(dir) };
     let Opened { store, .. } = open(Kind::Sled(config), 1000).unwrap();
@@ -176,8 +176,8 @@ fn filled(dir: &Path) -> PathBuf {
     dir.join("history")
 }
 
-/// Opens a damaged store and uses it; says whether the old files were moved aside. If they were not, everything is there.
-/// Either way the next start has what was written after the damage.
+/// Opens and uses a damaged store, and returns whether it was quarantined. If it was not, no record may be missing. In
+/// both cases a write made after the damage must survive a restart.
 fn runs_after_damage(dir: &Path) -> bool {
     let Opened { store, quarantined, heads, .. } = start(dir);
     let heads = heads.unwrap();
@@ -235,5 +235,5 @@ fn until(condition: impl Fn() -> bool) {
         }
         std::thread::sleep(Duration::from_millis(2));
     }
-    panic!("it never came true");
+    panic!("the condition never became true");
 }

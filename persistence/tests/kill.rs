@@ -1,5 +1,5 @@
-//! A writer that is killed with SIGKILL keeps a prefix without holes, everything it had been told to be durable, and loses
-//! only its last commit interval.
+//! After SIGKILL, the store holds a prefix of the writes without gaps. The prefix includes every write that was
+//! reported durable, and only the last commit interval may be lost.
 #![allow(clippy::unwrap_used, clippy::disallowed_methods, reason = "a test measures real time")]
 
 use std::{
@@ -16,7 +16,7 @@ use persistence::{Config, Kind, Opened, Query, Record, open};
 
 const DIR: &str = "STARLING_TEST_WRITER_DIR";
 const ROUNDS: u32 = 8;
-/// One interval until a commit begins, one commit, and room for a busy machine.
+/// The allowed loss: one commit interval, one commit, and a margin for a busy machine.
 const LOSS_MAX: Duration = Duration::from_millis(250);
 
 #[test]
@@ -30,7 +30,7 @@ fn a_killed_writer_keeps_a_prefix_and_loses_less_than_a_quarter_second() {
         generation = opened.generation;
         let kept = opened.heads.as_ref().unwrap().get(&1).copied().unwrap_or(0);
         let last = said.last().unwrap();
-        assert!(kept >= head + last.durable, "kept {kept}, had {head} and was told that {last:?}");
+        assert!(kept >= head + last.durable, "kept {kept}, had {head}, and the last progress line was {last:?}");
         assert!(kept <= last.n + 1, "kept {kept} of {last:?}: more than was ever written");
         assert_eq!(numbers(&opened), (1..=kept).collect::<Vec<_>>(), "no hole");
         let had_time = said.iter().rev().find(|it| it.at + LOSS_MAX < last.at).unwrap();
@@ -38,11 +38,11 @@ fn a_killed_writer_keeps_a_prefix_and_loses_less_than_a_quarter_second() {
         head = kept;
         opened.store.close().unwrap();
     }
-    // A disk that stalls for a moment under other work is not what is tested here.
+    // Only half of the rounds must meet the limit, because other load may stall the disk briefly.
     assert!(in_time >= ROUNDS / 2, "only {in_time} of {ROUNDS} kills lost less than {LOSS_MAX:?}");
 }
 
-/// Not a test of its own: the process that is killed.
+/// Not a test: the body of the child process that is killed.
 #[test]
 #[ignore = "run by the test above in a process of its own"]
 fn writes_until_it_is_killed() {
@@ -55,13 +55,14 @@ fn writes_until_it_is_killed() {
         store
             .append(vec![Record { slot: 1, room: Bytes::from_static(b"/\0a"), n, time_ms: n, body: body(n) }])
             .unwrap();
-        writeln!(out, "said {n} {} {}", store.stats().appended_records, begin.elapsed().as_micros()).unwrap();
+        writeln!(out, "progress {n} {} {}", store.stats().appended_records, begin.elapsed().as_micros()).unwrap();
         out.flush().unwrap();
         thread::sleep(Duration::from_micros(200));
     }
 }
 
-/// One line of the writer: accepted up to `n`, so many durable in its life, at this age.
+/// One progress line from the writer: the last accepted offset, the number of records that this process made durable,
+/// and the time since it started.
 #[derive(Debug)]
 struct Said {
     n: u64,
@@ -70,7 +71,7 @@ struct Said {
 }
 
 fn said(line: &str) -> Option<Said> {
-    let mut words = line.strip_prefix("said ")?.split(' ').map(|word| word.parse().ok());
+    let mut words = line.strip_prefix("progress ")?.split(' ').map(|word| word.parse().ok());
     let mut next = || words.next().flatten();
     Some(Said { n: next()?, durable: next()?, at: Duration::from_micros(next()?) })
 }
@@ -85,7 +86,7 @@ fn writer(dir: &std::path::Path) -> Child {
         .unwrap()
 }
 
-/// Kills the writer at that age by its own clock; returns all it said, the last words before its death included.
+/// Kills the writer when it reports that it has run for `age`, and returns all its progress lines.
 fn run_and_kill(mut writer: Child, age: Duration) -> Vec<Said> {
     let lines = BufReader::new(writer.stdout.take().unwrap()).lines().map_while(Result::ok);
     let mut all = Vec::new();

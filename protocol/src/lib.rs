@@ -1,9 +1,11 @@
-//! The wire protocols of the gateway as plain values: Engine.IO v4 below, Socket.IO v5 above, and the session id that
-//! ties a client's requests together.
+//! The gateway's wire protocols, without I/O: Engine.IO (v3 and v4), Socket.IO on top of it, and session and socket
+//! ids.
 //!
-//! Invariants: nothing here reads a clock, opens a socket, spawns a task or makes randomness, so the node, the load
-//! generator and the tests all drive the very same code. No input, however hostile, panics or allocates more than a
-//! small multiple of its own size. Text payloads are slices of the bytes that arrived, never copies.
+//! Invariants:
+//! - This crate does not read a clock, open a socket, spawn a task or generate randomness, so the node, the load
+//!   generator and the tests all run the same code.
+//! - No input causes a panic or an allocation of more than a small multiple of its own size.
+//! - Text payloads are slices of the received bytes, not copies.
 
 pub mod engine;
 pub mod sid;

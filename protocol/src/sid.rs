@@ -1,7 +1,8 @@
-//! Engine.IO session ids that name the node, the life of that node and the shard which hold the session, and how it speaks.
+//! Signed Engine.IO session ids. An id encodes the session's node, node generation, shard and protocol revision.
 //!
-//! Invariants: only ids made with our key parse, so a forged id never reaches a lookup, here or on another node. An id
-//! is a bearer secret: `Display` is for the wire only, `Debug` is for logs and hides everything that grants access.
+//! Invariants:
+//! - Only ids signed with the cluster's key parse, so a forged id never reaches a session lookup on any node.
+//! - An id is a bearer secret. `Display` is for the wire only; `Debug` is for logs and omits the secret parts.
 
 use std::fmt;
 
@@ -11,15 +12,16 @@ use sha2::{Digest, Sha256};
 
 use crate::engine::Revision;
 
-/// What is signed: node (16 bits), generation (24), revision (1) and shard (7), 96 random bits, big-endian.
+/// Length of the signed part: node (16 bits), generation (24), revision (1), shard (7) and 96 random bits, big-endian.
 const SIGNED: usize = 18;
-/// The signed part and a MAC cut to 48 bits: enough, because a guess must be made online and also hit a live session.
+/// Length of the signed part plus a MAC truncated to 48 bits. That suffices because a guess must be made online and
+/// must also match a live session.
 const BYTES: usize = 24;
-/// The bit of an old client's session, in the byte of the shard: a node has 64 at most.
+/// Marks an Engine.IO v3 session. The flag shares the shard byte, because a node has at most 64 shards.
 const OLD: u8 = 0x80;
 /// Length of the text form; a multiple of four base64 digits, so the encoding of an id is unique.
 const CHARS: usize = 32;
-/// Separates this use of the cluster secret from every other one.
+/// Domain separation label: distinguishes this key from others derived from the cluster secret.
 const KEY_LABEL: &[u8] = b"starling sid key v1";
 
 /// The key that signs session ids; every node of a cluster derives the same one.
@@ -36,7 +38,7 @@ impl SidKey {
         SidKey(Hmac::new(&block))
     }
 
-    /// The whole MAC of `parts`, one after the other.
+    /// The untruncated MAC of the concatenation of `parts`.
     pub(crate) fn sign(&self, parts: &[&[u8]]) -> [u8; 32] {
         parts.iter().fold(self.0.clone(), |mac, part| mac.chain_update(part)).finalize().into_bytes().into()
     }
@@ -52,13 +54,13 @@ impl fmt::Debug for SidKey {
     }
 }
 
-/// One session id (semantics.md 4): 24 bytes, 32 base64url characters on the wire.
+/// A session id: 24 bytes, or 32 base64url characters on the wire.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub struct Sid([u8; BYTES]);
 
 impl Sid {
-    /// Makes the id of a new session. Only the low 24 bits of `generation` are kept, and 7 of `shard`; `random` must come
-    /// from the operating system's generator.
+    /// Creates a session id. Only the low 24 bits of `generation` and the low 7 bits of `shard` are stored. `random`
+    /// must come from the operating system's generator.
     pub fn mint(node: u16, generation: u32, shard: u8, revision: Revision, random: [u8; 12], key: &SidKey) -> Sid {
         let mut bytes = [0; BYTES];
         let (signed, mac) = bytes.split_at_mut(SIGNED);
@@ -73,11 +75,11 @@ impl Sid {
         Sid(bytes)
     }
 
-    /// Reads an id as a client sent it.
+    /// Parses and verifies an id received from a client.
     ///
     /// # Errors
-    /// Any text that `mint` with the same key did not make. Answer it as an unknown session; the two kinds differ only
-    /// for the metrics.
+    /// Fails for any text that `mint` did not produce with the same key. Reply as for an unknown session; the two error
+    /// variants differ only for metrics.
     pub fn parse(text: &str, key: &SidKey) -> Result<Sid, SidError> {
         if text.len() != CHARS {
             return Err(SidError::Malformed);
@@ -92,22 +94,22 @@ impl Sid {
         Ok(Sid(bytes))
     }
 
-    /// The ordinal of the node that made the session.
+    /// The ordinal of the node that created the session.
     pub fn node(&self) -> u16 {
         u16::from_be_bytes([self.0[0], self.0[1]])
     }
 
-    /// The low 24 bits of that node's generation: a session of an earlier life of the node is gone.
+    /// The low 24 bits of the node's generation. Sessions from an earlier incarnation of the node no longer exist.
     pub fn generation(&self) -> u32 {
         u32::from_be_bytes([0, self.0[2], self.0[3], self.0[4]])
     }
 
-    /// The shard of that node which owns the session.
+    /// The shard that owns the session.
     pub fn shard(&self) -> u8 {
         self.0[5] & !OLD
     }
 
-    /// The revision of Engine.IO that the session speaks, so that every node a request comes to can read it.
+    /// The session's Engine.IO revision. It is in the id so that any node that receives a request can decode it.
     pub fn revision(&self) -> Revision {
         if self.0[5] & OLD == 0 { Revision::V4 } else { Revision::V3 }
     }
@@ -125,7 +127,7 @@ impl fmt::Debug for Sid {
     }
 }
 
-/// Why a text is not one of our session ids. Nothing was changed.
+/// Why a session id failed to parse.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum SidError {
     /// Not 32 base64url characters.

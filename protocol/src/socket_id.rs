@@ -1,24 +1,25 @@
-//! The public id of a socket: it names the node and the shard that hold it, and nobody else can make one.
+//! Public socket ids. An id encodes the socket's node and shard, and is signed with the cluster's key.
 //!
-//! Invariants: an id is no secret (the session's `Sid` is), so it grants nothing; but since every socket is in the room of
-//! its own id, a room that is named like an id must be recognised on every node (`interface.md` 1.1), which the MAC does.
+//! Unlike the session's `Sid`, a socket id is not secret and grants nothing. It is signed because every socket is in a
+//! room named after its id, and every node must be able to distinguish such rooms from ordinary ones.
 
 use base64::{Engine as _, engine::general_purpose::URL_SAFE_NO_PAD};
 
 use crate::{Sid, SidKey, engine::Revision, socketio::ROOT_NAMESPACE};
 
-/// What is signed: node (16 bits), shard (8), 64 random bits, big-endian.
+/// Length of the signed part: node (16 bits), shard (8) and 64 random bits, big-endian.
 const SIGNED: usize = 11;
-/// The signed part and a MAC cut to 32 bits: a room name that looks like an id by chance is one in four billion.
+/// Length of the signed part plus a MAC truncated to 32 bits. A random room name passes as an id with a chance of one
+/// in four billion.
 const BYTES: usize = 15;
 /// Length of the text form, as long as the reference server's ids.
 const CHARS: usize = 20;
-/// Keeps these signatures apart from those of session ids, which the same key makes.
+/// Domain separation label: session ids are signed with the same key.
 const LABEL: &[u8] = b"socket";
-/// The same for ids that are made of a session's.
+/// Domain separation label for socket ids derived from a legacy client's session id.
 const OLD_LABEL: &[u8] = b"old socket";
 
-/// Makes the id of a new socket; `random` must come from the operating system's generator.
+/// Creates a socket id. `random` must come from the operating system's generator.
 pub fn mint(node: u16, shard: u8, random: [u8; 8], key: &SidKey) -> String {
     let mut bytes = [0; BYTES];
     bytes[..2].copy_from_slice(&node.to_be_bytes());
@@ -29,13 +30,13 @@ pub fn mint(node: u16, shard: u8, random: [u8; 8], key: &SidKey) -> String {
     URL_SAFE_NO_PAD.encode(bytes)
 }
 
-/// What a client of Socket.IO 1 or 2 calls its socket in a namespace: by the id of its session, which is a secret.
+/// The id that a Socket.IO 1 or 2 client computes for its own socket. It contains the session id, so it is secret.
 pub fn own_name(sid: &Sid, namespace: &str) -> String {
     if namespace == ROOT_NAMESPACE { sid.to_string() } else { format!("{namespace}#{sid}") }
 }
 
-/// The id of the socket that such a client calls `name`; `None` if none does. Whoever has the secret can tell the id, and
-/// nobody the secret by the id.
+/// Derives the public socket id from an [`own_name`] result; `None` if `name` is not one. The derivation is one-way:
+/// the public id does not reveal the session id.
 pub fn of_own_name(name: &str, key: &SidKey) -> Option<String> {
     let sid = name.rsplit_once('#').map_or(name, |(_, sid)| sid);
     let sid = Sid::parse(sid, key).ok().filter(|sid| sid.revision() == Revision::V3)?;
@@ -43,16 +44,17 @@ pub fn of_own_name(name: &str, key: &SidKey) -> Option<String> {
     Some(mint(sid.node(), sid.shard(), [a, b, c, d, e, f, g, h], key))
 }
 
-/// Where a socket is, or was.
+/// The node and shard encoded in a socket id.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Place {
-    /// Number of the node.
+    /// The node's ordinal.
     pub node: u16,
-    /// Shard of that node.
+    /// The shard on that node.
     pub shard: u8,
 }
 
-/// Whose id a name is; `None` unless it is that of a socket, of this node or another, alive or gone.
+/// Decodes the location from a socket id; `None` if `name` is not a socket id of this cluster. The socket may have
+/// disconnected since.
 pub fn place(name: &str, key: &SidKey) -> Option<Place> {
     let mut bytes = [0; BYTES];
     if name.len() != CHARS || URL_SAFE_NO_PAD.decode_slice(name, &mut bytes) != Ok(BYTES) {

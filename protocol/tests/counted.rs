@@ -1,4 +1,4 @@
-//! Calls of the codec whose instructions `cargo xtask instructions` counts and which `cargo xtask micro` times.
+//! Codec benchmarks: `cargo xtask instructions` counts their instructions, and `cargo xtask micro` times them.
 
 #![allow(clippy::unwrap_used, reason = "a test may panic")]
 
@@ -19,7 +19,7 @@ fn decode() -> impl FnMut() {
     move || {
         let (_, payload, _) = frame::next_frame(black_box(&frames)).unwrap().unwrap();
         let packet = std::str::from_utf8(&frames[payload]).unwrap();
-        // Engine.IO's type goes first: 4, a message.
+        // Strip the Engine.IO packet type (4, message).
         let message = packet.strip_prefix('4').unwrap().to_owned();
         let packet = decoder.decode(Message::Text(message.into())).unwrap();
         assert!(black_box(packet).is_some());
@@ -35,7 +35,7 @@ fn encode() -> impl FnMut() {
     }
 }
 
-/// Makes the call as often as `COUNTED_CALLS` says.
+/// Runs `call` as many times as the `COUNTED_CALLS` environment variable specifies, by default once.
 fn repeat(mut call: impl FnMut()) {
     (0..std::env::var("COUNTED_CALLS").ok().and_then(|calls| calls.parse().ok()).unwrap_or(1)).for_each(|_| call());
 }

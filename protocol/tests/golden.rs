@@ -1,8 +1,8 @@
-//! Golden vectors: every example of the Engine.IO v4 and Socket.IO v5 specifications and of the official parsers' own
-//! tests, through the public interface alone.
+//! Golden vectors: the examples in the Engine.IO v4 and Socket.IO v5 specifications and in the official parsers' tests,
+//! run through the public API.
 //!
-//! Invariants: a vector names the section it stands for; what can be written is compared byte by byte in both directions;
-//! nothing here is made by the code under test.
+//! Each vector names its source section. Where the crate can encode a vector, both directions are compared byte for
+//! byte. No expected value is produced by the code under test.
 
 #![expect(clippy::unwrap_used, reason = "helpers of tests fail the test that called them")]
 
@@ -21,16 +21,16 @@ use protocol::{
     socketio::{Args, DecodeError, Decoder, DecoderLimits, Packet, Parser},
 };
 
-/// What the reference server takes; the length of names is ours.
+/// The reference server's limits. The name length limit is Starling's own.
 const LIMITS: DecoderLimits = DecoderLimits { attachments: 10, bytes: 1_000_000, name_bytes: 200, json_depth: 64 };
 
-/// Bytes as hexadecimal digits in groups, whatever stands between them.
+/// Parses hexadecimal digits into bytes, ignoring all other characters.
 fn hex(groups: &str) -> Bytes {
     let digits: Vec<u8> = groups.chars().filter_map(|digit| digit.to_digit(16)).flat_map(u8::try_from).collect();
     digits.chunks(2).map(|pair| pair[0] << 4 | pair[1]).collect()
 }
 
-/// All packets of some messages, or the first error.
+/// Decodes `messages` into packets, or returns the first error.
 fn decode(parser: Parser, messages: impl IntoIterator<Item = Message>) -> Result<Vec<Packet>, DecodeError> {
     let mut decoder = Decoder::for_parser(parser, LIMITS);
     let packets = messages.into_iter().filter_map(|message| decoder.decode(message).transpose()).collect();

@@ -1,4 +1,5 @@
-//! Writes unpaced bursts into a store and watches the size of its files. The trial and its short form in the tests share it.
+//! Writes unpaced bursts into a store and monitors the size of its files. Shared by the `burst` example and its
+//! integration test.
 
 use std::{
     fs,
@@ -17,17 +18,17 @@ pub(crate) const START_MS: u64 = 1_790_000_000_000;
 const QUEUE_BYTES: usize = 8 << 20;
 const HANG: Duration = Duration::from_secs(30);
 
-/// What to write.
+/// The parameters of a write load.
 pub(crate) struct Load<'a> {
     pub(crate) max_bytes: u64,
-    /// Bytes of bodies in all.
+    /// The total size of all bodies.
     pub(crate) total: u64,
     /// Body sizes. Each burst uses the next one.
     pub(crate) sizes: &'a [usize],
     pub(crate) rooms: u64,
 }
 
-/// What a load showed.
+/// The measurements from one load.
 #[derive(Debug)]
 pub(crate) struct Outcome {
     pub(crate) most_file_bytes: u64,
@@ -61,7 +62,7 @@ impl Load<'_> {
         });
         let writing = began.elapsed();
         assert_eq!((store.stats().errors, store.losses()), (0, 0));
-        // With more room, nothing is evicted while it is read back.
+        // Reopen with twice the space, so that nothing is evicted during verification.
         let again = start(2 * self.max_bytes);
         assert!(again.clean && again.quarantined.is_none());
         let retained = self.verify(&again.store, records);

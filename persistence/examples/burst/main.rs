@@ -1,8 +1,8 @@
-//! `cargo xtask store-burst`: the store at real sizes, without a node.
+//! `cargo xtask store-burst`: a stress test of the store at realistic sizes, without a node.
 //!
-//! `burst [--gigabytes N] [--only bursts|share|restart]` prints its figures, and fails on a hang, on a wrong record, when the
-//! files exceed `max_bytes`, or when less than half of `max_bytes` holds history.
-#![allow(clippy::unwrap_used, clippy::disallowed_methods, reason = "a trial, not the product")]
+//! `burst [--gigabytes N] [--only bursts|share|restart]` prints its results. It fails on a hang, on a wrong record,
+//! when the files exceed `max_bytes`, or when less than half of `max_bytes` holds history.
+#![allow(clippy::unwrap_used, clippy::disallowed_methods, reason = "a stress test, not production code")]
 
 mod load;
 
@@ -123,13 +123,13 @@ fn reopen(load: &Load<'_>, dir: &Path) {
     opened.store.close().unwrap();
 }
 
-/// The CPU time of the calling thread, which is what an open takes on an idle machine.
+/// The CPU time of the calling thread. On an idle machine it equals the duration of the open.
 fn cpu_ms() -> u64 {
     let times = fs::read_to_string("/proc/thread-self/schedstat").unwrap();
     times.split(' ').next().unwrap().parse::<u64>().unwrap() / 1_000_000
 }
 
-/// A figure of this process in MiB.
+/// A memory field of `/proc/self/status`, in MiB.
 fn memory(name: &str) -> u64 {
     let status = fs::read_to_string("/proc/self/status").unwrap();
     let line = status.lines().find(|line| line.starts_with(name)).unwrap();

@@ -14,9 +14,9 @@ const CHUNK_ENTRIES: usize = 64;
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 pub(crate) struct Place {
     pub(crate) segment: u64,
-    /// The number of records before it in the segment.
+    /// The record's index within the segment.
     pub(crate) ordinal: u32,
-    /// Position in the file of bodies.
+    /// The record's byte offset in the bodies file.
     pub(crate) offset: u64,
 }
 
@@ -160,7 +160,7 @@ impl Entries {
         }
     }
 
-    /// Removes the entries of the first `chunks` chunks that `doomed` selects, and returns them.
+    /// Removes and returns the entries of the first `chunks` chunks that match `should_remove`.
     pub(crate) fn remove(&mut self, chunks: usize, doomed: impl Fn(&Entry) -> bool) -> Vec<Entry> {
         let (removed, kept): (Vec<Entry>, Vec<Entry>) = self.leading(chunks).partition(doomed);
         if !removed.is_empty() {

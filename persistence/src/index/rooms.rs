@@ -28,7 +28,7 @@ impl Rooms {
         self.rooms[to_usize(number)].1
     }
 
-    /// All numbers are below this.
+    /// An exclusive upper bound on the room numbers.
     pub(crate) fn bound(&self) -> usize {
         self.rooms.len()
     }
@@ -49,7 +49,7 @@ impl Rooms {
         number
     }
 
-    /// Counts one record less.
+    /// Counts one record fewer, and frees the room's number if none remain.
     pub(crate) fn release(&mut self, number: u32) {
         let (key, records) = &mut self.rooms[to_usize(number)];
         *records -= 1;

@@ -15,7 +15,7 @@ pub(crate) struct Segment {
     state: SegmentState,
     records: u32,
     live_bytes: u64,
-    /// It can still grow, so it must not be compacted or deleted.
+    /// Set while the segment can still grow. A pinned segment must not be compacted or deleted.
     pinned: bool,
 }
 
@@ -42,9 +42,9 @@ impl Segment {
 pub(crate) struct Totals {
     /// The size of the files.
     pub(crate) bytes: u64,
-    /// The part of it that live messages take.
+    /// The part of `bytes` used by live messages.
     pub(crate) live_bytes: u64,
-    /// The part of it that values of `put_meta` take.
+    /// The part of `bytes` used by `put_meta` values.
     pub(crate) meta_bytes: u64,
     /// Records in the files, live or dead.
     pub(crate) records: u64,

@@ -6,10 +6,10 @@
 use super::entries::Place;
 use crate::{codec::to_usize, frame::Header};
 
-/// So many bytes of staged records give each of 4096 slots about a hundred.
+/// The size at which staged records are inserted: about a hundred records for each of 4096 slots.
 const FULL_BYTES: usize = 24 * 1024 * 1024;
 
-/// A header without its room, and where the key of the room is.
+/// A header without its room key, the record's location, and the start and end of the room key in `keys`.
 type Record = (Header<'static>, Place, u32, u32);
 
 /// Live records in the order of their segments.
@@ -32,7 +32,7 @@ impl Staged {
         self.records.push((Header { room: &[], ..*header }, place, start, position(&self.keys)));
     }
 
-    /// Passes the records of each slot to `insert`, and is empty afterwards.
+    /// Passes the records of each slot to `insert`, and clears the buffer.
     pub(super) fn drain(&mut self, mut insert: impl FnMut(u16, &mut dyn Iterator<Item = (Header<'_>, Place)>)) {
         let mut order: Vec<u64> = (0..).zip(&self.records).map(|(at, it)| u64::from(it.0.slot) << 32 | at).collect();
         order.sort_unstable();

@@ -66,9 +66,10 @@ fn verify<'a>(input: &mut Input<'a>, seed: u32, head: &[u8], len: usize) -> Opti
 /// One of the two files that held the writes that were waiting for a slow disk.
 #[derive(Debug, Default)]
 pub(crate) struct Journal {
-    /// Only the file with the higher turn counts; 0 if it is empty.
+    /// The journal's sequence number; 0 if the file is empty. Of the two files, only the one with the higher number is
+    /// valid.
     pub(crate) turn: u64,
-    /// Writes, each with the last block before the commit that was to take them.
+    /// Batches of writes, each with the number of the last block written before the commit that it was waiting for.
     pub(crate) entries: Vec<(u64, Vec<Write>)>,
 }
 
@@ -92,7 +93,7 @@ impl Journal {
     }
 }
 
-/// The `meta` tree.
+/// The store's metadata, decoded from the `meta` tree.
 #[derive(Debug, Default)]
 pub(crate) struct Ledger {
     pub(crate) generation: u64,
@@ -105,7 +106,7 @@ pub(crate) struct Ledger {
 }
 
 impl Ledger {
-    /// `None` if a row is unknown or malformed.
+    /// Decodes the rows; `None` if a row is unknown or malformed.
     pub(crate) fn decode(rows: &Rows) -> Option<Ledger> {
         let mut ledger = Ledger::default();
         for (key, value) in rows {

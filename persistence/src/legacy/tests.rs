@@ -1,4 +1,5 @@
-//! The migration of stores that are written here in the format of schema 3. `tests/compat.rs` has a released one.
+//! Migration tests on schema 3 stores that the tests generate. `tests/compat.rs` covers a store written by a released
+//! version.
 
 use std::{path::PathBuf, time::Duration};
 

@@ -310,7 +310,7 @@ fn a_catalog_that_cannot_be_examined_is_not_taken_to_be_missing() {
     let (_, catalog) = crate::fsutil::numbered(&rig.dir.path().join("history"), "catalog-").unwrap().pop().unwrap();
     let (ready, aside) = (catalog.join("ready"), catalog.join("aside"));
     fs::rename(&ready, &aside).unwrap();
-    // Unlike a missing permission, a link to itself also fails for root.
+    // A symlink loop causes an I/O error even for root, which ignores missing permissions.
     std::os::unix::fs::symlink(&ready, &ready).unwrap();
     let Opened { store, quarantined, .. } = rig.open();
     assert!(quarantined.is_none() && store.status() != Status::Ok);

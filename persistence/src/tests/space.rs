@@ -1,4 +1,5 @@
-//! Expiry, eviction and compaction: what goes first, what remains, and how large the files are.
+//! Tests of expiry, eviction and compaction: which records are removed first, which remain, and how large the files
+//! are.
 
 use super::*;
 use crate::{

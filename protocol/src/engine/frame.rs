@@ -1,7 +1,8 @@
-//! WebSocket frames (RFC 6455, 5.2) as the server writes them, and what a client needs to talk back.
+//! WebSocket frames (RFC 6455, 5.2): writes server and client frames, and reads server frames.
 //!
-//! Invariants: server frames are whole (FIN) and unmasked, thus the same bytes for every recipient: a message is framed
-//! once and written to everybody. Reading is total: garbage gives an error, never a panic or an allocation.
+//! Invariants:
+//! - Server frames are unfragmented and unmasked, so a message is framed once and the same bytes go to every recipient.
+//! - Invalid input causes an error, never a panic or an allocation.
 
 use std::ops::Range;
 
@@ -21,10 +22,10 @@ const HEADER_MAX: usize = 14;
 /// Largest close reason: a control frame holds 125 bytes, two of which are the code.
 const CLOSE_REASON_MAX: usize = 123;
 
-/// The largest payload `next_frame` waits for; whoever announces more is not a server of ours.
+/// The largest payload that `next_frame` accepts. The gateway never sends a larger frame.
 pub const FRAME_MAX: usize = 1 << 30;
 
-/// What a frame is. Fragments are refused instead of being listed: no server that we read from makes any.
+/// The frame type. There is no continuation opcode: the servers that this code reads from never fragment messages.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(u8)]
 pub enum Opcode {
@@ -50,7 +51,7 @@ pub fn put_binary(out: &mut Vec<u8>, parts: &[&[u8]]) {
     put(out, Opcode::Binary, parts);
 }
 
-/// Appends the frame of one packet: text with its type digit, a binary message as it is.
+/// Appends one packet as a frame: a text frame that starts with the type digit, or a binary frame for a binary message.
 pub fn put_packet(out: &mut Vec<u8>, packet: &Packet) {
     match packet {
         Packet::Message(message) => put_message(out, message),
@@ -63,7 +64,7 @@ pub fn put_packet(out: &mut Vec<u8>, packet: &Packet) {
     }
 }
 
-/// Appends the frame of one message: text behind the digit `4`, binary as it is.
+/// Appends one message as a frame: text is prefixed with the digit `4`, and binary data is unchanged.
 pub fn put_message(out: &mut Vec<u8>, message: &Message) {
     match message {
         Message::Text(text) => put_text(out, &[b"4", text.as_bytes()]),
@@ -77,12 +78,12 @@ pub fn put_close(out: &mut Vec<u8>, code: u16, reason: &str) {
     put(out, Opcode::Close, &[&code.to_be_bytes(), reason.as_bytes()]);
 }
 
-/// Appends one text frame as a client must write it: masked.
+/// Appends one masked text frame, as sent by a client.
 pub fn put_masked_text(out: &mut Vec<u8>, parts: &[&[u8]], mask: [u8; 4]) {
     put_masked(out, Opcode::Text, parts, mask);
 }
 
-/// Appends one frame of any kind as a client must write it: masked.
+/// Appends one masked frame of any type, as sent by a client.
 pub fn put_masked(out: &mut Vec<u8>, opcode: Opcode, parts: &[&[u8]], mask: [u8; 4]) {
     let length = total(parts);
     out.reserve(HEADER_MAX + length);
@@ -119,11 +120,12 @@ fn put_header(out: &mut Vec<u8>, opcode: Opcode, masked: u8, length: usize) {
     }
 }
 
-/// Finds the first whole unmasked frame in `buf`: its kind, where its payload lies, and how many bytes it takes in all.
-/// `None` asks for more bytes.
+/// Parses the first unmasked frame in `buf`. Returns its opcode, payload range and total length, or `None` if the frame
+/// is incomplete.
 ///
 /// # Errors
-/// The stream is not what a server of ours writes. It cannot be read any further: close the connection.
+/// The frame is fragmented, masked, too large or of an unknown type. The stream cannot be read any further: close the
+/// connection.
 pub fn next_frame(buf: &[u8]) -> Result<Option<(Opcode, Range<usize>, usize)>, FrameError> {
     let [first, second, rest @ ..] = buf else { return Ok(None) };
     let opcode = match first {
@@ -156,19 +158,20 @@ pub fn next_frame(buf: &[u8]) -> Result<Option<(Opcode, Range<usize>, usize)>, F
     Ok((end <= buf.len()).then_some((opcode, start..end, end)))
 }
 
-/// Takes apart bytes made by any number of `put_message`: the messages again, as slices, text without its `4`.
+/// Iterates over the messages in frames written by `put_message`. Each is a slice of `frames`; text has its `4` prefix
+/// removed.
 pub fn messages(frames: &Bytes) -> Messages {
     Messages { rest: frames.clone() }
 }
 
-/// The iterator of [`messages`]. After an error it ends.
+/// The iterator returned by [`messages`]. It ends after the first error.
 #[derive(Clone, Debug)]
 pub struct Messages {
     rest: Bytes,
 }
 
 impl Messages {
-    /// Bytes not read yet: where the next message starts, seen from the end.
+    /// The number of bytes not yet read.
     pub fn remaining(&self) -> usize {
         self.rest.len()
     }
@@ -210,7 +213,7 @@ pub enum FrameError {
         /// The first byte of the frame.
         first: u8,
     },
-    /// Servers do not mask.
+    /// A masked frame, which a server must not send.
     #[error("masked frame from a server")]
     Masked,
     /// A payload of more than [`FRAME_MAX`] bytes.
@@ -222,7 +225,7 @@ pub enum FrameError {
     /// A text frame that is not UTF-8.
     #[error("text frame is not UTF-8")]
     Utf8,
-    /// A whole frame that is no Engine.IO message.
+    /// A complete frame that is not an Engine.IO message.
     #[error("frame is not a message")]
     NotAMessage,
 }

@@ -1,8 +1,9 @@
-//! Engine.IO packets: the unit that polling bodies and WebSocket frames carry. Their form here is that of v4; what old clients
-//! write otherwise is in `v3`, and `revision` chooses.
+//! Engine.IO packets, which are carried in polling bodies and WebSocket frames. This module implements the v4 encoding;
+//! `v3` has the differences for legacy clients, and [`Revision`] selects between them.
 //!
-//! Invariants: decoding borrows from the input (text payloads are slices of it); `encode` writes the text form, which
-//! every transport can carry, and `encoded_len` is exactly its length.
+//! Invariants:
+//! - Decoded text payloads are slices of the input.
+//! - `encode` writes the text form, which every transport can carry, and `encoded_len` is its exact length.
 
 pub mod frame;
 pub mod payload;
@@ -25,17 +26,17 @@ const BASE64: GeneralPurpose = GeneralPurpose::new(
     GeneralPurposeConfig::new().with_decode_padding_mode(DecodePaddingMode::Indifferent),
 );
 
-/// What the layer above sends and receives: the content of one message packet.
+/// The content of one message packet, as exchanged with the Socket.IO layer.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Message {
     /// Text, without the packet type digit.
     Text(ByteString),
-    /// Bytes.
+    /// Binary data.
     Binary(Bytes),
 }
 
 impl Message {
-    /// Bytes of content, as counted against queues and limits.
+    /// The content length in bytes, as counted against queues and limits.
     pub fn len(&self) -> usize {
         match self {
             Message::Text(text) => text.len(),
@@ -43,36 +44,36 @@ impl Message {
         }
     }
 
-    /// Whether there is no content at all.
+    /// Whether the content is empty.
     pub fn is_empty(&self) -> bool {
         self.len() == 0
     }
 }
 
-/// One Engine.IO v4 packet (protocol.md 2).
+/// One Engine.IO v4 packet.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Packet {
     /// `0`: the handshake, JSON from the server.
     Open(ByteString),
-    /// `1`: the session is over.
+    /// `1`: closes the session.
     Close,
     /// `2`: heartbeat from the server, or `2probe` from an upgrading client.
     Ping(ByteString),
-    /// `3`: the answer to a ping, with the same data.
+    /// `3`: the reply to a ping, with the same data.
     Pong(ByteString),
-    /// `4`, or `b` and base64 for a binary one.
+    /// `4` and text, or `b` and base64 for a binary message.
     Message(Message),
     /// `5`: the client switches to the WebSocket.
     Upgrade,
-    /// `6`: nothing; it releases a waiting poll.
+    /// `6`: a no-op, used to complete a pending poll.
     Noop,
 }
 
 impl Packet {
-    /// Reads one packet in text form, as found in a polling body or a WebSocket text frame.
+    /// Decodes one packet in text form, as found in a polling body or a WebSocket text frame.
     ///
     /// # Errors
-    /// The text is no packet. The caller closes the session (protocol.md 5), or the WebSocket alone while it probes.
+    /// The text is not a valid packet. The caller closes the session, or only the WebSocket during an upgrade probe.
     pub fn decode_text(text: &ByteString) -> Result<Packet, PacketError> {
         let (kind, data) = match text.as_bytes().first() {
             None => return Err(PacketError::Empty),
@@ -102,7 +103,7 @@ impl Packet {
             Packet::Message(Message::Binary(data)) => {
                 let start = out.len() + 1;
                 out.resize(start + base64_len(data.len()), b'b');
-                // The room was measured for exactly these bytes, so the encoder cannot run out of it.
+                // The buffer was resized to the exact encoded length, so encoding cannot fail.
                 let written = STANDARD.encode_slice(data, &mut out[start..]);
                 debug_assert_eq!(written, Ok(out.len() - start));
                 return;
@@ -119,7 +120,7 @@ impl Packet {
         out.extend_from_slice(data);
     }
 
-    /// The length in bytes of what `encode` writes.
+    /// The number of bytes that `encode` writes.
     pub fn encoded_len(&self) -> usize {
         1 + match self {
             Packet::Message(Message::Binary(data)) => base64_len(data.len()),
@@ -130,10 +131,10 @@ impl Packet {
     }
 }
 
-/// Bytes that a send queue may hold beyond its usual limit when `largest` is the largest piece in it.
+/// Bytes that a send queue may hold beyond its usual limit, given the size of its largest message.
 ///
-/// A limit that suits small messages would cut off a fast client after a few large ones. The allowance is 16 such pieces,
-/// falling to three as they approach the largest `max_payload`, and nothing for pieces below 64 KiB.
+/// A limit that suits small messages would disconnect a fast client after a few large ones. The allowance is 16 times
+/// `largest`, falling towards three times for the largest `max_payload`. It is zero below 64 KiB.
 pub fn burst_allowance(largest: usize) -> usize {
     if largest < 64 << 10 {
         return 0;
@@ -146,16 +147,16 @@ fn base64_len(bytes: usize) -> usize {
     bytes.div_ceil(3) * 4
 }
 
-/// Why a text is no Engine.IO packet. Nothing was changed; the peer broke the protocol.
+/// Why an Engine.IO packet failed to decode. Every variant is a protocol violation by the peer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum PacketError {
-    /// Not even a type digit.
+    /// The packet is empty.
     #[error("empty packet")]
     Empty,
-    /// The first character is none of `0` to `6` and `b`.
+    /// The first character is not `0` to `6` or `b`.
     #[error("unknown packet type")]
     UnknownType,
-    /// A close, upgrade or noop packet with something behind its digit.
+    /// A close, upgrade or noop packet has data after its type digit.
     #[error("data in a packet that has none")]
     UnexpectedData,
     /// A binary message that is not base64.

@@ -1,29 +1,31 @@
-//! Polling bodies: packets in text form, joined with the record separator 0x1E (protocol.md 2).
+//! Engine.IO v4 polling bodies: packets in text form, joined with the record separator 0x1E.
 //!
-//! Invariants: decoding is one linear pass that stops at the first limit or error; what `encode` writes decodes to the
-//! same packets, provided that no text in them holds the separator (JSON cannot, it escapes control characters).
+//! Invariants:
+//! - Decoding is one linear pass that stops at the first exceeded limit or error.
+//! - The output of `encode` decodes to the same packets if none of them contains the separator. JSON never does,
+//!   because it escapes control characters.
 
 use bytestring::ByteString;
 use memchr::memchr;
 
 use super::{Packet, PacketError};
 
-/// Stands between two packets.
+/// The byte that separates packets in a body.
 pub const SEPARATOR: u8 = 0x1E;
 
-/// How much one body may hold.
+/// Limits on one polling body.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Limits {
-    /// Length of the whole body.
+    /// Maximum length in bytes.
     pub bytes: usize,
-    /// Number of packets in it.
+    /// Maximum number of packets.
     pub packets: usize,
 }
 
-/// Reads a whole body; text packets are slices of it.
+/// Decodes a complete body. Text packets are slices of it.
 ///
 /// # Errors
-/// All or nothing: no packet of a bad body is returned. The caller closes the session (protocol.md 5).
+/// If any part of the body is invalid, no packet is returned. The caller closes the session.
 pub fn decode(body: &ByteString, limits: Limits) -> Result<Vec<Packet>, PayloadError> {
     if body.len() > limits.bytes {
         return Err(PayloadError::TooLarge { limit: limits.bytes });
@@ -44,7 +46,7 @@ pub fn decode(body: &ByteString, limits: Limits) -> Result<Vec<Packet>, PayloadE
     }
 }
 
-/// Writes a body. No packets give an empty body, which is not a legal answer: send a noop instead.
+/// Encodes a body. An empty packet list gives an empty body, which is not a valid response: send a noop instead.
 pub fn encode<'a>(packets: impl IntoIterator<Item = &'a Packet>) -> ByteString {
     let mut out = Vec::new();
     for packet in packets {
@@ -58,7 +60,7 @@ pub fn encode<'a>(packets: impl IntoIterator<Item = &'a Packet>) -> ByteString {
     ByteString::try_from(out).unwrap_or_default()
 }
 
-/// Why a body was refused. Nothing was changed.
+/// Why a polling body failed to decode.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum PayloadError {
     /// More bytes than allowed.
@@ -76,10 +78,10 @@ pub enum PayloadError {
     /// Text that is not UTF-8.
     #[error("body is not UTF-8")]
     Utf8,
-    /// A packet of an old client without a length, or with one that is not its own.
+    /// An Engine.IO v3 packet has a missing or wrong length prefix.
     #[error("bad length of a packet in a body")]
     Length,
-    /// One of the packets is none.
+    /// A packet in the body is invalid.
     #[error("bad packet in a body: {0}")]
     Packet(#[from] PacketError),
 }

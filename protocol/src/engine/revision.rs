@@ -1,7 +1,7 @@
-//! The revisions of Engine.IO that clients speak, and what differs between them on the wire.
+//! The supported Engine.IO revisions. Dispatches encoding and decoding to the right wire format.
 //!
-//! Invariants: a session speaks one revision from its handshake to its end, and its id says which (`Sid::revision`); packets
-//! and messages mean the same in both.
+//! A session's revision never changes and is encoded in its id (`Sid::revision`). Packets and messages have the same
+//! meaning in both revisions.
 
 use bytes::Bytes;
 use bytestring::ByteString;
@@ -12,7 +12,7 @@ use super::{
     v3,
 };
 
-/// What `EIO` in a request names.
+/// The Engine.IO revision, from the `EIO` query parameter.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Revision {
     /// Clients of Socket.IO 3 and 4.
@@ -23,7 +23,8 @@ pub enum Revision {
 }
 
 impl Revision {
-    /// The revision that a request names; one that names none means the older, as in the reference. `None` if it is neither.
+    /// Parses the `EIO` parameter; `None` if the value is unsupported. A missing parameter means v3, as in the
+    /// reference server.
     pub fn named(eio: Option<&str>) -> Option<Revision> {
         match eio {
             Some("4") => Some(Revision::V4),
@@ -40,7 +41,7 @@ impl Revision {
         }
     }
 
-    /// Writes the answer to a poll.
+    /// Encodes the response to a poll.
     pub(super) fn encode_body<'a>(self, packets: impl IntoIterator<Item = &'a Packet>) -> ByteString {
         match self {
             Revision::V4 => payload::encode(packets),
@@ -48,7 +49,7 @@ impl Revision {
         }
     }
 
-    /// Reads what came in a WebSocket frame.
+    /// Decodes the payload of a WebSocket frame.
     pub(super) fn decode_frame(self, frame: Message) -> Result<Packet, PacketError> {
         match (self, frame) {
             (Revision::V4, Message::Text(text)) => Packet::decode_text(&text),

@@ -1,12 +1,17 @@
-//! Engine.IO v3 on the wire, as far as it differs from v4 (protocol.md 8).
+//! The parts of the Engine.IO v3 wire format that differ from v4.
 //!
-//! A binary message carries its type: a byte 4 in front of it in a WebSocket frame, `b4` and base64 in text. A polling body is
-//! a row of packets, each behind its length: `6:4hello`, counted in UTF-16 code units. Clients also write a row of bytes
-//! (0 for text or 1, the digits of the length in bytes as bytes, 0xFF, the packet), and a form (`jsonp`); which of the three
-//! a body is, its first byte tells.
+//! A binary message includes its packet type: a leading byte 4 in a WebSocket frame, or `b4` and base64 in text.
 //!
-//! Invariants: decoding is one linear pass that stops at the first limit or error, and borrows from a body that is no form;
-//! whatever a client says it reads, it is answered with text: all of them read that.
+//! A polling body has one of three formats, identified by its first byte:
+//! - Text: length-prefixed packets such as `6:4hello`. Lengths count UTF-16 code units.
+//! - Binary: for each packet, 0 (text) or 1 (binary), the byte length as one byte per decimal digit, 0xFF, then the
+//!   packet.
+//! - A URL-encoded form that contains a text body (`jsonp`).
+//!
+//! Invariants:
+//! - Decoding is one linear pass that stops at the first exceeded limit or error. It borrows from the body unless that
+//!   is a form.
+//! - Responses always use the text format, which every client can read.
 
 pub mod jsonp;
 
@@ -19,20 +24,20 @@ use super::{
     payload::{Limits, PayloadError},
 };
 
-/// The type of a message, as a byte of its own.
+/// The type byte that precedes a binary message.
 const MESSAGE: u8 = 4;
-/// What a packet in a row of bytes is.
+/// The markers for text and binary packets in a binary body.
 const TEXT: u8 = 0;
 const BINARY: u8 = 1;
-/// Ends the digits of a length there.
+/// Terminates the length digits in a binary body.
 const END_OF_LENGTH: u8 = 0xFF;
-/// Digits that a length may have: more than any body needs.
+/// The maximum number of digits in a length prefix, more than any body needs.
 const DIGITS_MAX: usize = 10;
 
-/// Reads a whole body.
+/// Decodes a complete body.
 ///
 /// # Errors
-/// All or nothing: no packet of a bad body is returned.
+/// If any part of the body is invalid, no packet is returned.
 pub fn decode(body: Bytes, limits: Limits) -> Result<Vec<Packet>, PayloadError> {
     if body.len() > limits.bytes {
         return Err(PayloadError::TooLarge { limit: limits.bytes });
@@ -45,7 +50,7 @@ pub fn decode(body: Bytes, limits: Limits) -> Result<Vec<Packet>, PayloadError> 
     }
 }
 
-/// Takes packet after packet from the front of a row. An empty one is none: the reference skips it too.
+/// Decodes consecutive length-prefixed packets. Empty packets are skipped, as in the reference server.
 fn decode_row(
     mut rest: Bytes,
     limits: Limits,
@@ -95,7 +100,7 @@ fn text(packet: Bytes) -> Result<Option<Message>, PayloadError> {
     Ok((!text.is_empty()).then_some(Message::Text(text)))
 }
 
-/// A length of its digits, of which there is at least one and none above nine.
+/// Parses a length from its decimal digit values. There must be at least one digit.
 fn length(digits: impl ExactSizeIterator<Item = u8>) -> Result<usize, PayloadError> {
     if digits.len() == 0 {
         return Err(PayloadError::Length);
@@ -106,8 +111,8 @@ fn length(digits: impl ExactSizeIterator<Item = u8>) -> Result<usize, PayloadErr
         .ok_or(PayloadError::Length)
 }
 
-/// How many bytes the first `units` UTF-16 code units of a text take: a sequence of four bytes is two of them, every other one.
-/// `None` if there are fewer, or the last one is half a character. What is not UTF-8 is found out later.
+/// The byte length of the first `units` UTF-16 code units of UTF-8 `text`. A four-byte sequence is two units; any other
+/// is one. `None` if the text is too short or the length would split a character. UTF-8 is validated later.
 fn bytes_of(text: &[u8], units: usize) -> Option<usize> {
     let (mut seen, mut at) = (0, 0);
     while seen < units {
@@ -122,7 +127,7 @@ fn bytes_of(text: &[u8], units: usize) -> Option<usize> {
     (seen == units && at <= text.len()).then_some(at)
 }
 
-/// Writes a body. No packets give an empty body, which is not a legal answer: send a noop instead.
+/// Encodes a body. An empty packet list gives an empty body, which is not a valid response: send a noop instead.
 pub fn encode<'a>(packets: impl IntoIterator<Item = &'a Packet>) -> ByteString {
     let (mut out, mut packet) = (String::new(), Vec::new());
     for next in packets {
@@ -133,7 +138,7 @@ pub fn encode<'a>(packets: impl IntoIterator<Item = &'a Packet>) -> ByteString {
         } else {
             next.encode(&mut packet);
         }
-        // The type, base64 and the text of a `ByteString` are UTF-8, and so are they together.
+        // Type digits, base64 and the text of a `ByteString` are all UTF-8, so this cannot fail.
         let text = std::str::from_utf8(&packet).unwrap_or_default();
         out.push_str(&text.encode_utf16().count().to_string());
         out.push(':');
@@ -142,7 +147,7 @@ pub fn encode<'a>(packets: impl IntoIterator<Item = &'a Packet>) -> ByteString {
     out.into()
 }
 
-/// Reads what came in a WebSocket frame, or as one packet of a body.
+/// Decodes the payload of a WebSocket frame, or one packet of a body.
 pub(super) fn decode_frame(frame: Message) -> Result<Packet, PacketError> {
     match frame {
         Message::Text(text) => match text.strip_prefix('b') {
@@ -161,7 +166,7 @@ pub(super) fn decode_frame(frame: Message) -> Result<Packet, PacketError> {
     }
 }
 
-/// The message of which this is the frame: without the type of a binary one.
+/// Converts a frame payload to a message by removing the type byte from binary data.
 pub fn content(frame: Message) -> Message {
     match frame {
         Message::Binary(frame) => Message::Binary(frame.slice(frame.len().min(1)..)),
@@ -169,7 +174,7 @@ pub fn content(frame: Message) -> Message {
     }
 }
 
-/// What the frame of a binary message holds.
+/// The frame payload for a binary message: the type byte followed by `data`.
 pub fn binary(data: &[u8]) -> Bytes {
     [&[MESSAGE], data].concat().into()
 }

@@ -1,4 +1,4 @@
-//! Tests of session ids: layout, refusal of everything not ours, and secrecy of the debug form.
+//! Session id tests: layout, rejection of forged and malformed ids, and redaction in `Debug`.
 
 use proptest::prelude::*;
 
@@ -22,7 +22,8 @@ fn the_layout_is_node_generation_shard_random_and_mac() {
 
 #[test]
 fn the_text_of_a_known_id_never_changes() {
-    // Computed by hand with another HMAC. Frozen: nodes of two versions must read each other's ids during a rolling update.
+    // Computed with an independent HMAC implementation. It must not change: during a rolling update, nodes of two
+    // versions parse each other's ids.
     assert_eq!(sid().to_string(), "AQIDBAUGdHdlbHZlIGJ5dGVz2043xn55");
 }
 

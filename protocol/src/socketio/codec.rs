@@ -1,7 +1,6 @@
-//! The text form of a Socket.IO packet: `<type>[<attachments>-][<nsp>,][<id>][JSON]` (protocol.md 7).
+//! The text form of a Socket.IO packet: `<type>[<attachments>-][<nsp>,][<id>][JSON]`.
 //!
-//! Invariants: `parse` checks everything a text can be checked for, and borrows all of it; what `encode` writes,
-//! `parse` reads back as the same packet.
+//! Invariants: `parse` fully validates the text and borrows from it. The output of `encode` parses to the same packet.
 
 use std::fmt::Write as _;
 
@@ -11,7 +10,7 @@ use bytestring::ByteString;
 use super::{Args, DecodeError, DecoderLimits, Encoded, Packet, RESERVED_EVENTS, ROOT_NAMESPACE, json};
 use crate::engine::Message;
 
-/// The types on the wire.
+/// The packet type digits.
 const CONNECT: u8 = b'0';
 const DISCONNECT: u8 = b'1';
 const EVENT: u8 = b'2';
@@ -20,7 +19,7 @@ const CONNECT_ERROR: u8 = b'4';
 const BINARY_EVENT: u8 = b'5';
 const BINARY_ACK: u8 = b'6';
 
-/// Reads a text; the number is that of the attachments which must follow.
+/// Parses a packet. Also returns the number of attachments that must follow it.
 pub(super) fn parse(text: &ByteString, limits: &DecoderLimits) -> Result<(Packet, usize), DecodeError> {
     let Some(kind) = text.as_bytes().first().copied() else { return Err(DecodeError::Empty) };
     if !(CONNECT..=BINARY_ACK).contains(&kind) {
@@ -39,8 +38,8 @@ pub(super) fn parse(text: &ByteString, limits: &DecoderLimits) -> Result<(Packet
     build(kind, nsp, id, data, attachments, limits).map(|packet| (packet, attachments))
 }
 
-/// Makes a packet of its parts, whichever parser they came by: JSON that was checked, and the number of the attachments
-/// that belong to it. Those themselves are left for the caller to put in.
+/// Builds and validates a packet from the fields that either parser decoded. `data` must be valid JSON. `attachments`
+/// is the expected count; the caller adds the attachments themselves.
 pub(super) fn build(
     kind: u8,
     nsp: ByteString,
@@ -70,12 +69,12 @@ pub(super) fn build(
     }
 }
 
-/// Whether a packet that was encoded here is an event that asks for no acknowledgement.
+/// Whether `text`, a packet encoded by this module, is an event without an ack id.
 pub(super) fn is_statement(text: &str) -> bool {
     text.starts_with([char::from(EVENT), char::from(BINARY_EVENT)]) && behind_namespace(text).starts_with('[')
 }
 
-/// The ack id and the JSON of a packet that was encoded here.
+/// The part after the namespace (ack id and JSON) of a packet encoded by this module.
 pub(super) fn behind_namespace(text: &str) -> &str {
     let rest = match text.as_bytes().first().copied() {
         Some(BINARY_EVENT | BINARY_ACK) => text.split_once('-').map_or("", |(_, rest)| rest),
@@ -85,7 +84,8 @@ pub(super) fn behind_namespace(text: &str) -> &str {
     if rest.starts_with('/') { rest.split_once(',').map_or("", |(_, rest)| rest) } else { rest }
 }
 
-/// Digits and a dash. A binary packet without attachments is an error since parser 4.2.7, which once waited for ever.
+/// Parses the attachment count and its dash. A count of zero is an error, as in socket.io-parser 4.2.7; earlier
+/// versions waited forever.
 fn parse_attachments(rest: &str, limit: usize) -> Result<(usize, &str), DecodeError> {
     let (digits, rest) = rest.split_once('-').ok_or(DecodeError::BadAttachmentCount)?;
     if digits.is_empty() || !digits.bytes().all(|byte| byte.is_ascii_digit()) {
@@ -98,7 +98,7 @@ fn parse_attachments(rest: &str, limit: usize) -> Result<(usize, &str), DecodeEr
     }
 }
 
-/// A namespace starts with a slash and ends at a comma or with the text.
+/// Parses the optional namespace, which starts with a slash and ends at a comma or at the end of the text.
 fn parse_namespace<'a>(text: &ByteString, rest: &'a str, limit: usize) -> Result<(ByteString, &'a str), DecodeError> {
     if !rest.starts_with('/') {
         return Ok((ByteString::from_static(ROOT_NAMESPACE), rest));
@@ -107,8 +107,8 @@ fn parse_namespace<'a>(text: &ByteString, rest: &'a str, limit: usize) -> Result
     Ok((text.slice_ref(namespace_name(name, limit)?), rest))
 }
 
-/// The name in what a client calls a namespace: old clients append a query, which is not part of it. Control characters
-/// would break polling bodies and logs.
+/// Validates a namespace and strips the query that legacy clients append. Control characters are rejected because they
+/// would corrupt polling bodies and logs.
 pub(super) fn namespace_name(text: &str, limit: usize) -> Result<&str, DecodeError> {
     let name = text.split_once('?').map_or(text, |(name, _query)| name);
     if name.len() > limit || name.bytes().any(|byte| byte.is_ascii_control()) {
@@ -159,9 +159,9 @@ pub(super) fn encode(packet: &Packet) -> Encoded {
     }
 }
 
-/// Encodes an event whose JSON array is the concatenation of `json_array`, such as a prefix, an argument that is shared
-/// by many events, and a closing bracket. The parts must be JSON, hence UTF-8, together; what is not UTF-8 is replaced,
-/// so that no frame can be invalid.
+/// Encodes an event whose JSON array is the concatenation of `json_array`, such as a prefix, an argument shared by many
+/// events, and a closing bracket. The concatenation must be valid JSON. Invalid UTF-8 is replaced, so that the frame is
+/// always valid.
 pub fn encode_event(nsp: &str, id: Option<u64>, json_array: &[&[u8]], attachments: &[Bytes]) -> Encoded {
     encode_args([EVENT, BINARY_EVENT], nsp, id, json_array, attachments)
 }
@@ -178,7 +178,8 @@ fn encode_args(kinds: [u8; 2], nsp: &str, id: Option<u64>, array: &[&[u8]], atta
     Encoded { head: Message::Text(text), attachments: attachments.to_vec() }
 }
 
-/// A packet whose JSON is the concatenation of `parts`. It is made with its exact length, so that sharing it allocates nothing more.
+/// Encodes a packet whose JSON is the concatenation of `parts`. The buffer has the exact length, so sharing it needs no
+/// further allocation.
 fn text(kind: u8, attachments: usize, nsp: &str, id: Option<u64>, parts: &[&[u8]]) -> ByteString {
     let digits = |number: u64| number.checked_ilog10().unwrap_or(0) as usize + 1;
     let count = if attachments > 0 { digits(attachments as u64) + 1 } else { 0 };

@@ -1,7 +1,9 @@
-//! From Engine.IO messages to Socket.IO packets, putting binary ones back together.
+//! Decodes Engine.IO messages into Socket.IO packets, and reassembles binary packets from their attachments.
 //!
-//! Invariants: the first message decides the parser for good; at most one packet is incomplete; it holds no more bytes and attachments than the limits say; after an
-//! error nothing is incomplete, and since the order of the stream is lost then, the connection must be closed.
+//! Invariants:
+//! - The first message selects the parser for the whole session.
+//! - At most one packet is incomplete, and it stays within the byte and attachment limits.
+//! - An error drops the incomplete packet. The stream is then out of sync, so the connection must be closed.
 
 use std::fmt;
 
@@ -10,21 +12,21 @@ use bytestring::ByteString;
 use super::{JsonError, MsgPackError, Packet, Parser, ROOT_NAMESPACE, codec, json, msgpack, old};
 use crate::engine::Message;
 
-/// What one client may send (reliability.md 4.4).
+/// Limits on the packets that a client sends.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct DecoderLimits {
-    /// Attachments of one packet. The reference allows 10.
+    /// Maximum attachments per packet. The reference server allows 10.
     pub attachments: usize,
-    /// Bytes of one packet, header and attachments together.
+    /// Maximum bytes per packet, including attachments.
     pub bytes: usize,
-    /// Bytes of a namespace, and of an event name.
+    /// Maximum length of a namespace or event name, in bytes.
     pub name_bytes: usize,
-    /// Nested arrays and objects.
+    /// Maximum nesting depth of arrays and objects.
     pub json_depth: usize,
 }
 
 impl DecoderLimits {
-    /// For packets of a server, not of a client: only nesting has a bound, the deepest that can be read at all.
+    /// Limits for trusted packets from a server. Only nesting is limited, to the maximum supported depth.
     pub const NONE: DecoderLimits = DecoderLimits {
         attachments: usize::MAX,
         bytes: usize::MAX,
@@ -36,11 +38,11 @@ impl DecoderLimits {
 /// Decodes the messages of one session, in their order.
 pub struct Decoder {
     limits: DecoderLimits,
-    /// Until the first message came, none.
+    /// `None` until the first message arrives.
     parser: Option<Parser>,
-    /// Rare, and large beside the rest.
+    /// The incomplete binary packet. Boxed because it is large and rarely present.
     assembly: Option<Box<Assembly>>,
-    /// The query of an old client's first request, secrets and all.
+    /// The query string of a legacy client's handshake. It may contain secrets.
     query: Box<str>,
 }
 
@@ -59,32 +61,32 @@ struct Assembly {
 }
 
 impl Decoder {
-    /// A decoder at the start of a session. Its parser is the one of the first message: text is JSON, binary msgpack.
+    /// Creates a decoder that selects its parser from the first message: JSON for text, msgpack for binary.
     pub fn new(limits: DecoderLimits) -> Decoder {
         Decoder { limits, parser: None, assembly: None, query: Box::default() }
     }
 
-    /// A decoder of a session whose parser is known.
+    /// Creates a decoder for a session whose parser is known.
     pub fn for_parser(parser: Parser, limits: DecoderLimits) -> Decoder {
         Decoder { parser: Some(parser), ..Decoder::new(limits) }
     }
 
-    /// A decoder of a session of an old client, whose first request had this query, and the packet that such a client
-    /// means by it: it joins the root without saying so.
+    /// Creates a decoder for a Socket.IO 1 or 2 client with the given handshake query. Such a client joins the root
+    /// namespace implicitly, so the equivalent CONNECT packet is returned too.
     pub fn for_old(query: &str, limits: DecoderLimits) -> (Decoder, Packet) {
         let decoder = Decoder { query: query.into(), ..Decoder::for_parser(Parser::Old, limits) };
         (decoder, Packet::Connect { nsp: ByteString::from_static(ROOT_NAMESPACE), auth: old::auth(query, "") })
     }
 
-    /// How the client writes, and thus wants to be answered. JSON until its first message came.
+    /// The client's parser, which also applies to packets sent to it. JSON until the first message arrives.
     pub fn parser(&self) -> Parser {
         self.parser.unwrap_or_default()
     }
 
-    /// Takes the next message; `None` while attachments are missing.
+    /// Decodes the next message. Returns `None` while attachments are missing.
     ///
     /// # Errors
-    /// The client broke the protocol or a limit. Close its connection; what was incomplete is dropped.
+    /// The client violated the protocol or exceeded a limit. Close its connection. Any incomplete packet is dropped.
     pub fn decode(&mut self, message: Message) -> Result<Option<Packet>, DecodeError> {
         let first = match message {
             Message::Text(_) => Parser::Json,
@@ -136,22 +138,22 @@ impl Decoder {
         }
     }
 
-    /// Whether attachments are missing. The caller bounds how long.
+    /// Whether a packet is waiting for attachments. The caller enforces a timeout.
     pub fn is_assembling(&self) -> bool {
         self.assembly.is_some()
     }
 }
 
-/// What was wrong with a message. Incomplete packets are dropped; the caller closes the connection.
+/// Why a message failed to decode. Any incomplete packet is dropped, and the caller closes the connection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum DecodeError {
-    /// Not even a type.
+    /// The packet is empty.
     #[error("empty packet")]
     Empty,
-    /// The first character is none of `0` to `6`.
+    /// The first character is not `0` to `6`.
     #[error("unknown packet type")]
     UnknownType,
-    /// A binary type without a count of at least one and a dash.
+    /// A binary packet lacks a positive attachment count followed by a dash.
     #[error("bad number of attachments")]
     BadAttachmentCount,
     /// More attachments than allowed.
@@ -166,22 +168,22 @@ pub enum DecodeError {
     /// An ack id of more than 64 bits.
     #[error("ack id out of range")]
     AckIdOverflow,
-    /// An ack that does not say what it answers.
+    /// An ack has no id.
     #[error("ack without id")]
     MissingAckId,
-    /// An ack id in a packet that nobody answers.
+    /// A packet other than an event or ack has an ack id.
     #[error("ack id in a packet that takes none")]
     UnexpectedAckId,
-    /// What should be JSON is none, is nested too deeply, or names an attachment that does not exist.
+    /// The JSON is invalid, is nested too deeply, or refers to a missing attachment.
     #[error(transparent)]
     Json(#[from] JsonError),
-    /// What should be msgpack is none.
+    /// The msgpack data is invalid.
     #[error(transparent)]
     MsgPack(#[from] MsgPackError),
     /// Event or ack without an array.
     #[error("arguments are not an array")]
     NotAnArray,
-    /// The event is empty, or starts with neither string nor number.
+    /// The event's array is empty, or its first element is neither a string nor a number.
     #[error("event name is neither a string nor a number")]
     BadEventName,
     /// The event name is longer than allowed.
@@ -190,20 +192,20 @@ pub enum DecodeError {
         /// The limit in force.
         limit: usize,
     },
-    /// The event has one of [`RESERVED_EVENTS`](super::RESERVED_EVENTS)' names.
+    /// The event name is one of [`RESERVED_EVENTS`](super::RESERVED_EVENTS).
     #[error("reserved event name")]
     ReservedEvent,
-    /// A connect packet with something else than an object, or a connect error with neither object nor string.
+    /// The data of a connect packet is not an object, or that of a connect error is neither an object nor a string.
     #[error("connect data is not an object")]
     BadConnectData,
-    /// A disconnect packet with something in it.
+    /// A disconnect packet has data.
     #[error("data in a packet that has none")]
     UnexpectedData,
-    /// A text message while binary ones are missing.
+    /// A text message arrived while attachments were expected.
     #[error("text message between attachments")]
     TextBetweenAttachments,
     /// A text message in a session that began with msgpack.
-    #[error("text message in a session of msgpack")]
+    #[error("text message in a msgpack session")]
     TextInMsgPack,
     /// A binary message that no header announced.
     #[error("binary message without a header")]

@@ -1,7 +1,8 @@
-//! Packets as they leave, for either parser, and the way from one to the other.
+//! Encoded outbound packets, and transcoding from JSON to the other parsers.
 //!
-//! Invariants: an `Encoded` is the same for every recipient that uses its parser, so a room needs at most one per parser;
-//! `transcode` goes through the decoder, so it gives nothing that the decoder would refuse.
+//! Invariants:
+//! - An `Encoded` is the same for all recipients that use its parser, so a room needs at most one per parser.
+//! - Transcoding to msgpack goes through the decoder, so it never produces a packet that the decoder would reject.
 
 use bytes::Bytes;
 use bytestring::ByteString;
@@ -12,23 +13,24 @@ use crate::engine::{
     frame::{self, FrameError},
 };
 
-/// How a session writes its packets: the client chooses when it is made. Only of an old one the handshake tells.
+/// A session's packet format, chosen by the client. Only legacy clients can be identified from the handshake; JSON and
+/// msgpack are distinguished by the first message.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub enum Parser {
-    /// Text, with attachments behind it: what every client does unless told otherwise.
+    /// JSON text followed by binary attachments: the default of all clients.
     #[default]
     Json,
     /// One binary message per packet: `socket.io-msgpack-parser`.
     MsgPack,
-    /// JSON as clients of Socket.IO 1 and 2 read it, over Engine.IO v3.
+    /// JSON for Socket.IO 1 and 2 clients, over Engine.IO v3.
     Old,
 }
 
 impl Parser {
-    /// All of them.
+    /// All parsers.
     pub const ALL: [Parser; 3] = [Parser::Json, Parser::MsgPack, Parser::Old];
 
-    /// The message that a client which polls gets for what is a frame's content to the others.
+    /// Converts a WebSocket frame payload to the message that a polling client with this parser receives.
     pub fn polled(self, frame: Message) -> Message {
         match self {
             Parser::Json | Parser::MsgPack => frame,
@@ -37,17 +39,18 @@ impl Parser {
     }
 }
 
-/// One packet as it leaves: a first Engine.IO message, and binary ones that follow it.
+/// An encoded packet: one Engine.IO message, followed by any binary attachments.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Encoded {
     /// Text (without Engine.IO's type digit), or the whole packet in msgpack.
     pub head: Message,
-    /// Each one is a binary message of its own, directly behind the head. None in msgpack.
+    /// Binary messages that directly follow `head`. Always empty for msgpack.
     pub attachments: Vec<Bytes>,
 }
 
 impl Encoded {
-    /// The contents of the frames, which must leave with nothing in between: Engine.IO messages, but for old clients.
+    /// The frame payloads, which must be sent consecutively. They are Engine.IO messages, except that attachments for
+    /// legacy clients include their type byte.
     pub fn messages(self) -> impl Iterator<Item = Message> {
         std::iter::once(self.head).chain(self.attachments.into_iter().map(Message::Binary))
     }
@@ -62,14 +65,16 @@ impl Encoded {
 }
 
 impl Packet {
-    /// The packet as JSON clients read it. Text that came from the decoder is copied once; attachments are shared.
+    /// Encodes the packet for the JSON parser. Text is copied once; attachments are shared.
     pub fn encode(&self) -> Encoded {
         codec::encode(self)
     }
 
-    /// The packet as clients with that parser read it. In msgpack the binary arguments are in their places, and
-    /// arguments that no decoder would give (they are no JSON, or name attachments that do not exist) are null, as is an
-    /// attachment where it is named again: no client does that, and its bytes would be multiplied.
+    /// Encodes the packet for `parser`.
+    ///
+    /// In msgpack, attachments are inlined. Invalid arguments (not JSON, or referring to a missing attachment) become
+    /// null. So does a repeated reference to an attachment: no client sends one, and it would multiply the packet's
+    /// size.
     pub fn encode_as(&self, parser: Parser) -> Encoded {
         match parser {
             Parser::Json => codec::encode(self),
@@ -79,11 +84,11 @@ impl Packet {
     }
 }
 
-/// The same packets for clients with another parser: reads frames made of JSON packets by [`Encoded::put_frames`] and
-/// writes frames. This is for a payload that many members share: done once for all of them that use `parser`.
+/// Re-encodes JSON frames written by [`Encoded::put_frames`] for another parser. Call it once per broadcast and share
+/// the result among all recipients that use `parser`.
 ///
 /// # Errors
-/// The bytes are not such frames; nothing is to be sent.
+/// The bytes are not valid frames of JSON packets. Nothing should be sent.
 pub fn transcode(frames: &Bytes, parser: Parser) -> Result<Bytes, TranscodeError> {
     if parser == Parser::Old {
         return Ok(old::transcode(frames)?);
@@ -101,18 +106,18 @@ pub fn transcode(frames: &Bytes, parser: Parser) -> Result<Bytes, TranscodeError
     Ok(Bytes::from(out.into_boxed_slice()))
 }
 
-/// An event that many recipients get, each with a last argument of its own: taken apart once, put together for each.
+/// An encoded event to which a different last argument can be appended for each recipient, without parsing it again.
 #[derive(Clone, Debug)]
 pub struct OpenEvent {
-    /// The text up to the bracket that ends the arguments.
+    /// The packet text without the closing bracket of its arguments.
     head: ByteString,
-    /// The frames of its attachments.
+    /// The frames of the event's attachments.
     rest: Bytes,
 }
 
 impl OpenEvent {
-    /// Opens frames that [`Encoded::put_frames`] wrote for one JSON packet; `None` if they are no event, or one that asks
-    /// for an acknowledgement: its last argument is its recipient's callback.
+    /// Splits the frames that [`Encoded::put_frames`] wrote for one JSON packet. Returns `None` if the packet is not an
+    /// event, or if it requests an ack, because the recipient's callback must then be the last argument.
     pub fn of(frames: &Bytes) -> Option<OpenEvent> {
         let mut messages = frame::messages(frames);
         let Some(Ok(Message::Text(text))) = messages.next() else { return None };
@@ -122,7 +127,7 @@ impl OpenEvent {
         Some(OpenEvent { head: text.slice_ref(head), rest })
     }
 
-    /// The frames with a string behind the other arguments. It must need no escapes.
+    /// Returns the frames with `text` appended as a string argument. `text` must not need JSON escaping.
     pub fn with(&self, text: &str) -> Bytes {
         let mut out = Vec::with_capacity(self.head.len() + text.len() + self.rest.len() + 16);
         frame::put_text(&mut out, &[b"4", self.head.as_bytes(), b",\"", text.as_bytes(), b"\"]"]);
@@ -131,13 +136,13 @@ impl OpenEvent {
     }
 }
 
-/// Why frames could not be written for another parser. Nothing was.
+/// Why frames could not be transcoded.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum TranscodeError {
-    /// The bytes are no frames.
+    /// The bytes are not valid frames.
     #[error(transparent)]
     Frame(#[from] FrameError),
-    /// The frames are no packets.
+    /// The frames do not contain valid packets.
     #[error(transparent)]
     Packet(#[from] DecodeError),
     /// Attachments of the last packet are missing.

@@ -1,8 +1,10 @@
-//! The few questions this layer asks about JSON text, answered without building a value.
+//! Validates and scans JSON text without building a value tree.
 //!
-//! Invariants: `check` comes first and lets only valid JSON of bounded depth pass; the other functions rely on that for
-//! their meaning, but stay total on any text. Unpaired surrogate escapes pass: JavaScript writes them when a program
-//! cuts a string inside an emoji, and its parser takes them back.
+//! Invariants:
+//! - `check` runs first and accepts only valid JSON of bounded depth. The other functions need that for a meaningful
+//!   result, but terminate without a panic on any text.
+//! - Unpaired surrogate escapes are accepted. JavaScript writes them when a string is split inside an emoji, and parses
+//!   them again.
 
 use std::{borrow::Cow, fmt};
 
@@ -12,14 +14,14 @@ use serde::{
     de::{IgnoredAny, Visitor},
 };
 
-/// Nested arrays and objects in what is taken apart or written as msgpack; nothing deeper comes in by msgpack, whatever the
-/// limits say. `serde_json` has the same bound.
+/// The maximum nesting depth of values that are scanned or converted to or from msgpack, regardless of the configured
+/// limits. `serde_json` has the same bound.
 pub(super) const DEPTH_MAX: usize = 128;
 
 /// Why a text was refused as JSON.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum JsonError {
-    /// It is none.
+    /// The text is not valid JSON.
     #[error("invalid JSON")]
     Syntax,
     /// Arrays and objects are nested more deeply than allowed.
@@ -54,7 +56,7 @@ pub(super) fn check_depth(mut rest: &[u8], limit: usize) -> Result<(), JsonError
     Ok(())
 }
 
-/// Where a string ends, past its closing quote, given what follows the opening one.
+/// Given the text after a string's opening quote, returns the offset just past its closing quote.
 fn string_end(rest: &[u8]) -> usize {
     let mut at = 0;
     while let Some(found) = memchr2(b'"', b'\\', &rest[at..]) {
@@ -76,18 +78,18 @@ pub(super) fn first_element(array: &str) -> Option<&str> {
     rest.get(..end).filter(|element| !element.is_empty())
 }
 
-/// Where a number or literal ends.
+/// The offset at which a number or literal ends.
 fn scalar_end(rest: &[u8]) -> usize {
     rest.iter().position(|byte| b",]}: \t\r\n[{\"".contains(byte)).unwrap_or(rest.len())
 }
 
-/// The content of a JSON string given with its quotes; `None` if that is no valid Unicode.
+/// Unescapes a quoted JSON string; `None` if the result is not valid Unicode.
 pub(super) fn unescape(string: &str) -> Option<Cow<'_, str>> {
     let inner = string.strip_prefix('"')?.strip_suffix('"')?;
     if inner.contains('\\') { serde_json::from_str(string).ok().map(Cow::Owned) } else { Some(Cow::Borrowed(inner)) }
 }
 
-/// The content of a JSON string given with its quotes. Half a surrogate pair, which is no Unicode, is replaced.
+/// Unescapes a quoted JSON string, replacing unpaired surrogates.
 pub(super) fn unescape_lossy(string: &str) -> Cow<'_, str> {
     unescape(string).unwrap_or_else(|| {
         let Ok(Bytes(bytes)) = serde_json::from_str(string) else { return Cow::Borrowed("") };
@@ -95,7 +97,7 @@ pub(super) fn unescape_lossy(string: &str) -> Cow<'_, str> {
     })
 }
 
-/// The content of a JSON string as serde_json gives it to those who do not insist on UTF-8.
+/// A JSON string deserialized as bytes, which makes serde_json skip UTF-8 validation.
 struct Bytes(Vec<u8>);
 
 impl<'de> Deserialize<'de> for Bytes {
@@ -118,39 +120,40 @@ impl<'de> Deserialize<'de> for Bytes {
     }
 }
 
-/// Checks that every placeholder in `text` names one of the attachments. The same one may be named twice.
+/// Checks that every placeholder in `text` refers to an existing attachment. Repeated references are allowed.
 pub(super) fn check_placeholders(text: &str, attachments: usize) -> Result<(), JsonError> {
     shapes(text, attachments).map(drop)
 }
 
-/// What is in an array or object.
+/// The kind and size of a JSON array or object.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Shape {
-    /// An array of that many values.
+    /// An array with this many elements.
     Array(u32),
-    /// An object of that many keys.
+    /// An object with this many keys.
     Object(u32),
-    /// An object which stands for an attachment.
+    /// A placeholder object for an attachment.
     Attachment(Placeholder),
 }
 
-/// An object in the text of a value that stands for an attachment: `{"_placeholder":true,"num":0}`, whatever else is in it.
+/// The location of an attachment placeholder in JSON text. A placeholder is an object like
+/// `{"_placeholder":true,"num":0}`; other keys in it are ignored.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Placeholder {
-    /// Where it begins in the text, in bytes.
+    /// The byte offset of the object in the text.
     pub at: usize,
-    /// Bytes of it.
+    /// The length of the object in bytes.
     pub length: usize,
-    /// Number of the attachment.
+    /// The index of the attachment.
     pub num: usize,
 }
 
-/// The placeholders in the text of a value that came with so many attachments, in order, as every client understands them.
-/// Without attachments nothing is one.
+/// Lists the placeholders in `text` in order, as clients interpret them. If `attachments` is zero, no object is a
+/// placeholder.
 ///
 /// # Errors
-/// The text is no JSON, is nested more than 128 deep, or names an attachment that does not exist; cannot happen to the text
-/// of decoded arguments.
+/// The text is not JSON, is nested more than 128 deep, or refers to a missing attachment. This cannot happen for
+/// decoded arguments.
 pub fn placeholders(text: &str, attachments: usize) -> Result<Vec<Placeholder>, JsonError> {
     if attachments == 0 {
         return Ok(Vec::new());
@@ -160,8 +163,8 @@ pub fn placeholders(text: &str, attachments: usize) -> Result<Vec<Placeholder>, 
     Ok(shapes(text, attachments)?.into_iter().filter_map(attached).collect())
 }
 
-/// The arrays and objects of `text` in the order in which they begin; what is inside a placeholder is left out. Without
-/// attachments nothing is a placeholder. Recursion is bounded, because `check` bounded the depth.
+/// Lists the arrays and objects of `text` in the order they begin, skipping the contents of placeholders. If
+/// `attachments` is zero, no object is a placeholder. Recursion is bounded because `check` limited the depth.
 pub(super) fn shapes(text: &str, attachments: usize) -> Result<Vec<Shape>, JsonError> {
     let mut walker = Walker { cursor: Cursor::new(text), length: text.len(), attachments, shapes: Vec::new() };
     walker.value()?;
@@ -170,14 +173,14 @@ pub(super) fn shapes(text: &str, attachments: usize) -> Result<Vec<Shape>, JsonE
 
 struct Walker<'a> {
     cursor: Cursor<'a>,
-    /// Of the whole text.
+    /// The length of the whole text.
     length: usize,
     attachments: usize,
     shapes: Vec<Shape>,
 }
 
 impl<'a> Walker<'a> {
-    /// Passes one value and returns its text if it is a scalar.
+    /// Consumes one value, and returns its text if it is a scalar.
     fn value(&mut self) -> Result<&'a str, JsonError> {
         match self.cursor.peek() {
             Some(b'{') => self.object(),
@@ -201,7 +204,7 @@ impl<'a> Walker<'a> {
         Ok("")
     }
 
-    /// A repeated key counts as its last occurrence, as it does for every client that parses this.
+    /// Consumes an object. For a repeated key the last occurrence wins, as in every client's JSON parser.
     fn object(&mut self) -> Result<&'a str, JsonError> {
         let (index, start) = (self.shapes.len(), self.cursor.rest.len());
         self.shapes.push(Shape::Object(0));
@@ -231,7 +234,7 @@ impl<'a> Walker<'a> {
     }
 }
 
-/// A place in a text of JSON. It always moves on, whatever the text, and stops at its end.
+/// A position in JSON text. It makes progress on any input and stops at the end.
 pub(super) struct Cursor<'a> {
     rest: &'a str,
 }
@@ -241,13 +244,14 @@ impl<'a> Cursor<'a> {
         Cursor { rest: text }
     }
 
-    /// What comes next, behind white space.
+    /// Skips whitespace and returns the next byte.
     pub(super) fn peek(&mut self) -> Option<u8> {
         self.rest = self.rest.trim_ascii_start();
         self.rest.as_bytes().first().copied()
     }
 
-    /// Passes a string, number or literal; at least one character, so that no text can hold the cursor up.
+    /// Consumes a string, number or literal. It takes at least one character, so that invalid text cannot stall the
+    /// cursor.
     pub(super) fn scalar(&mut self) -> &'a str {
         self.peek();
         let end = match self.rest.as_bytes() {
@@ -257,7 +261,7 @@ impl<'a> Cursor<'a> {
         self.pass(self.rest.ceil_char_boundary(end.max(1)))
     }
 
-    /// Passes the token if it comes next.
+    /// Consumes `token` if it is next.
     pub(super) fn eat(&mut self, token: &str) -> bool {
         self.peek();
         let rest = self.rest.strip_prefix(token);
@@ -265,7 +269,7 @@ impl<'a> Cursor<'a> {
         rest.is_some()
     }
 
-    /// Passes that many bytes, which must end at a character's end.
+    /// Consumes `length` bytes, which must end on a character boundary.
     pub(super) fn pass(&mut self, length: usize) -> &'a str {
         let (passed, rest) = self.rest.split_at_checked(length).unwrap_or((self.rest, ""));
         self.rest = rest;

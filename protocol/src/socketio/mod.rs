@@ -1,8 +1,10 @@
-//! Socket.IO packets: what one Engine.IO message, or a header and its attachments, means (protocol.md 7), whether the
-//! client writes JSON or msgpack, or is an `old` one.
+//! Socket.IO packets, in JSON, msgpack and the legacy format of Socket.IO 1 and 2. A packet is one Engine.IO message,
+//! or a header message followed by attachments.
 //!
-//! Invariants: arguments are raw JSON, checked for syntax and depth once and never rebuilt, also when they came in msgpack; a `Packet` that comes out
-//! of the `Decoder` obeys every rule of the protocol, so nothing behind it checks them again.
+//! Invariants:
+//! - Arguments are held as raw JSON, even if they arrived as msgpack. They are checked once for syntax and depth, and
+//!   never re-serialized.
+//! - A `Packet` from the `Decoder` satisfies every protocol rule, so later layers do not check again.
 
 mod codec;
 mod decoder;
@@ -25,10 +27,10 @@ pub use self::{
     msgpack::{Broadcast, MsgPackError, Question},
 };
 
-/// The namespace that is left out on the wire.
+/// The default namespace, which is omitted on the wire.
 pub const ROOT_NAMESPACE: &str = "/";
 
-/// Names that mean something to the client library itself; nobody may send an event of such a name.
+/// Event names that the client library reserves. Neither side may send an event with one of these names.
 pub const RESERVED_EVENTS: [&str; 6] =
     ["connect", "connect_error", "disconnect", "disconnecting", "newListener", "removeListener"];
 
@@ -42,12 +44,12 @@ pub struct Args {
 }
 
 impl Args {
-    /// Arguments without binary among them.
+    /// Creates arguments without attachments.
     pub fn text(json: impl Into<ByteString>) -> Args {
         Args { json: json.into(), attachments: Vec::new() }
     }
 
-    /// Bytes of text and attachments.
+    /// The total size of the text and attachments in bytes.
     pub fn weight(&self) -> usize {
         self.json.len() + self.attachments.iter().map(Bytes::len).sum::<usize>()
     }
@@ -60,18 +62,18 @@ impl Args {
         json::check_depth(self.json.as_bytes(), limit)
     }
 
-    /// The elements of the array, still as text.
+    /// The elements of the array, as raw JSON.
     ///
     /// # Errors
-    /// `json` is no array; cannot happen to decoded arguments.
+    /// `json` is not an array. This cannot happen for decoded arguments.
     pub fn elements(&self) -> Result<Vec<&RawValue>, ArgsError> {
         serde_json::from_str(&self.json).map_err(|_| ArgsError::NotAnArray)
     }
 
-    /// The first element as the name of an event, without escapes; a number is its text.
+    /// The event name: the first element, unescaped. A number is returned as its text.
     ///
     /// # Errors
-    /// `json` is not an array that starts with a string or a number; cannot happen to decoded events.
+    /// `json` is not an array that starts with a string or a number. This cannot happen for decoded events.
     pub fn event_name(&self) -> Result<Cow<'_, str>, ArgsError> {
         let first = json::first_element(&self.json).ok_or(ArgsError::NotAName)?;
         match first.as_bytes() {
@@ -81,7 +83,7 @@ impl Args {
         }
     }
 
-    /// The text from the element behind the name of an event to the array's end, not looked at; `None` if the name is alone.
+    /// The unparsed text from the second element to the end of the array; `None` if there is only the event name.
     pub fn behind_name(&self) -> Option<&str> {
         let mut cursor = json::Cursor::new(&self.json);
         cursor.eat("[");
@@ -90,7 +92,7 @@ impl Args {
     }
 }
 
-/// Why arguments could not be taken apart. Nothing was changed.
+/// Why arguments could not be parsed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ArgsError {
     /// The text is not a JSON array.
@@ -104,7 +106,7 @@ pub enum ArgsError {
 /// One Socket.IO packet. The binary types of the wire (5 and 6) are events and acks with attachments.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Packet {
-    /// `0`: from the client a wish to join `nsp`, from the server its welcome.
+    /// `0`: the client's request to join `nsp`, or the server's confirmation.
     Connect {
         /// The namespace, always with its slash and without a query.
         nsp: ByteString,
@@ -120,12 +122,12 @@ pub enum Packet {
     Event {
         /// The namespace.
         nsp: ByteString,
-        /// Present if the sender wants an `Ack` with it.
+        /// The ack id, present if the sender requests an `Ack`.
         id: Option<u64>,
-        /// Name and arguments.
+        /// The event name and arguments.
         args: Args,
     },
-    /// `3` or `6`: the answer to the event with that id.
+    /// `3` or `6`: the reply to the event with the same id.
     Ack {
         /// The namespace.
         nsp: ByteString,

@@ -1,7 +1,9 @@
-//! Clients of Socket.IO 1 and 2. Their packets are those of today, but for how a namespace is joined (protocol.md 8): the root
-//! by connecting at all, which is answered with a bare `0`; credentials are a query; a refusal is a string.
+//! Support for legacy clients (Socket.IO 1 and 2). Their packets differ only in how a namespace is joined:
+//! - The root namespace is joined implicitly, and the server confirms with a bare `0`.
+//! - Credentials are sent in a query string.
+//! - A connect error is a string.
 //!
-//! Invariant: what is written here for one client reads the same in JSON as what the others get.
+//! Invariant: the JSON sent to a legacy client decodes to the same value as that sent to other clients.
 
 use std::fmt::Write as _;
 
@@ -17,11 +19,11 @@ use crate::engine::{
     v3,
 };
 
-/// Parameters of a request that are Engine.IO's own.
+/// Query parameters that belong to Engine.IO and are excluded from `auth`.
 const ENGINE_PARAMETERS: [&str; 6] = ["EIO", "transport", "sid", "t", "b64", "j"];
 
-/// What a client says of itself, as the object that newer ones send along: the query of its first request, and that of a
-/// CONNECT, which counts where both have a name. `None` if it says nothing.
+/// Builds the `auth` object that newer clients send from the handshake query and the CONNECT query. The CONNECT query
+/// wins for duplicate names. Returns `None` if there are no parameters.
 pub(super) fn auth(first: &str, connect: &str) -> Option<ByteString> {
     let pairs = [first, connect].into_iter().flat_map(|query| form_urlencoded::parse(query.as_bytes()));
     let own = pairs.filter(|(name, _)| !ENGINE_PARAMETERS.contains(&&**name));
@@ -29,13 +31,13 @@ pub(super) fn auth(first: &str, connect: &str) -> Option<ByteString> {
     (!auth.is_empty()).then(|| Value::Object(auth).to_string().into())
 }
 
-/// The query behind the namespace of a CONNECT.
+/// The query string after the namespace of a CONNECT packet.
 pub(super) fn query_of(connect: &str) -> &str {
     let query = connect.split_once('?').map_or("", |(_, query)| query);
     query.split_once(',').map_or(query, |(query, _)| query)
 }
 
-/// Writes a packet. As everywhere, an attachment is what its frame holds: here with its type in front.
+/// Encodes a packet. Attachments are frame payloads, so in Engine.IO v3 they start with a type byte.
 pub(super) fn encode(packet: &Packet) -> Encoded {
     match packet {
         Packet::Connect { nsp, .. } => codec::encode(&Packet::Connect { nsp: nsp.clone(), auth: None }),
@@ -61,7 +63,7 @@ fn message_in(error: &ByteString) -> Option<ByteString> {
     Some(error.message.get().into())
 }
 
-/// Frames for these clients, made of those for others: the same bytes, unless something binary is in them.
+/// Converts frames for legacy clients. Frames without binary messages are returned unchanged.
 pub(super) fn transcode(frames: &Bytes) -> Result<Bytes, FrameError> {
     let messages = frame::messages(frames).collect::<Result<Vec<Message>, FrameError>>()?;
     if messages.iter().all(|message| matches!(message, Message::Text(_))) {
@@ -72,8 +74,8 @@ pub(super) fn transcode(frames: &Bytes) -> Result<Bytes, FrameError> {
     Ok(Bytes::from(out))
 }
 
-/// What a client that polls gets of a frame. It gets text in ASCII, which JSON can say everything in: in a polling body those
-/// of 1.x take characters for bytes of UTF-8, and of lengths not all have the same idea.
+/// Converts a frame payload for a polling client, escaping non-ASCII characters in the JSON. In a polling body, 1.x
+/// clients treat characters as UTF-8 bytes, and clients disagree on how to count the length of non-ASCII text.
 pub(super) fn polled(frame: Message) -> Message {
     match v3::content(frame) {
         Message::Text(text) if !text.is_ascii() => Message::Text(to_ascii(&text)),

@@ -148,7 +148,7 @@ fn bad_packets_are_refused_with_their_reason() {
         ("a", E::UnknownType),
         ("é", E::UnknownType),
         ("/", E::UnknownType),
-        // Events.
+        // Invalid events.
         ("2", E::NotAnArray),
         ("2{}", E::NotAnArray),
         (r#"2"a""#, E::NotAnArray),
@@ -167,14 +167,14 @@ fn bad_packets_are_refused_with_their_reason() {
         (r#"2["seventeen letters"]"#, E::EventNameTooLong { limit: 16 }),
         (&deep, E::Json(JsonError::TooDeep { limit: 64 })),
         (r#"2/x["a"]"#, E::NotAnArray),
-        // Ids.
+        // Invalid ack ids.
         (r#"218446744073709551616["a"]"#, E::AckIdOverflow),
         (r#"3["a"]"#, E::MissingAckId),
         ("31", E::NotAnArray),
         ("31{}", E::NotAnArray),
         ("01{}", E::UnexpectedAckId),
         ("11", E::UnexpectedAckId),
-        // Connect and disconnect.
+        // Invalid connect and disconnect packets.
         ("0[]", E::BadConnectData),
         ("0\"token\"", E::BadConnectData),
         ("0null", E::BadConnectData),
@@ -183,11 +183,11 @@ fn bad_packets_are_refused_with_their_reason() {
         ("4[]", E::BadConnectData),
         ("1{}", E::UnexpectedData),
         ("1/a,[]", E::UnexpectedData),
-        // Namespaces.
+        // Invalid namespaces.
         ("0/seventeen-letters,", E::BadNamespace),
         ("0/a\x1eb,", E::BadNamespace),
         ("0/a\n", E::BadNamespace),
-        // Attachments.
+        // Invalid attachment counts and placeholders.
         (r#"5["a"]"#, E::BadAttachmentCount),
         (r#"50-["a"]"#, E::BadAttachmentCount),
         (r#"500-["a"]"#, E::BadAttachmentCount),
@@ -297,7 +297,7 @@ fn any_attachments() -> impl Strategy<Value = Vec<Bytes>> {
     proptest::collection::vec(proptest::collection::vec(any::<u8>(), 0..20).prop_map(Bytes::from), 0..4)
 }
 
-/// Arguments that begin with `first` and place every attachment.
+/// Builds arguments that consist of `first` and one placeholder per attachment.
 fn args_with(first: &str, attachments: Vec<Bytes>) -> Args {
     let placeholders = (0..attachments.len()).map(|num| serde_json::json!({"_placeholder": true, "num": num}));
     let list: Vec<_> = [serde_json::Value::from(first)].into_iter().chain(placeholders).collect();

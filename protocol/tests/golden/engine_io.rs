@@ -75,7 +75,7 @@ fn every_body_of_the_specification_is_read_and_written() {
 
 #[test]
 fn every_frame_of_the_specification_is_written_and_read() {
-    // FIN with the type, the length, the content: RFC 6455, 5.2. A text has its packet type, bytes are as they are.
+    // RFC 6455, 5.2: FIN and opcode, length, payload. Text starts with its packet type; binary data is unchanged.
     let vectors = [
         ("Packet encoding: WebSocket", text("hello"), hex("81 06 34 68656c6c6f"), Opcode::Text),
         ("Packet encoding: binary as is", binary(&[1, 2, 3, 4]), hex("82 04 01020304"), Opcode::Binary),
@@ -92,7 +92,7 @@ fn every_frame_of_the_specification_is_written_and_read() {
     }
 }
 
-/// A client masks what it writes: RFC 6455, 5.3, with the key and the text of its example in 5.7.
+/// Clients mask their frames (RFC 6455, 5.3). The key and text are those of the example in section 5.7.
 #[test]
 fn the_masked_hello_of_rfc_6455_has_its_bytes() {
     let mut written = Vec::new();
@@ -100,7 +100,7 @@ fn the_masked_hello_of_rfc_6455_has_its_bytes() {
     assert_eq!(written, hex("81 85 37fa213d 7f9f4d5158"));
 }
 
-/// RFC 6455, 5.2: up to 125 in the second byte, then 16 bits behind 126, then 64 behind 127.
+/// RFC 6455, 5.2: lengths up to 125 are in the second byte; 126 introduces a 16-bit length and 127 a 64-bit length.
 #[test]
 fn lengths_of_frames_take_the_room_that_rfc_6455_gives_them() {
     let vectors = [(125, "82 7d"), (126, "82 7e 007e"), (65_535, "82 7e ffff"), (65_536, "82 7f 0000000000010000")];
@@ -140,7 +140,7 @@ fn whatever_the_official_parser_refuses_is_refused() {
         ("parser: a malformed payload", "{}", PacketError::UnknownType),
         ("parser: a malformed payload", r#"["a123", "a456"]"#, PacketError::UnknownType),
         ("Packet encoding: nothing between two separators", "4a\x1e\x1e4b", PacketError::Empty),
-        ("Packet encoding: nothing behind a separator", "4a\x1e", PacketError::Empty),
+        ("Packet encoding: nothing after a separator", "4a\x1e", PacketError::Empty),
         ("Packet encoding: no packet at all", "", PacketError::Empty),
     ];
     for (section, body, error) in bodies {
@@ -161,12 +161,12 @@ fn frames_that_no_server_writes_are_refused() {
         ("5.2: a reserved opcode", hex("83 00"), FrameError::Unexpected { first: 0x83 }),
         ("5.4: a fragment", hex("01 01 34"), FrameError::Unexpected { first: 0x01 }),
         ("5.1: a mask from a server", hex("81 81 00000000 34"), FrameError::Masked),
-        ("5.2: more than anybody sends", hex("82 7f 7fffffffffffffff"), FrameError::TooLarge),
+        ("5.2: a length above the limit", hex("82 7f 7fffffffffffffff"), FrameError::TooLarge),
     ];
     for (section, wire, error) in vectors {
         assert_eq!(frame::next_frame(&wire), Err(error), "RFC 6455, {section}");
     }
     assert_eq!(frame::messages(&hex("81 03 34 c328")).next(), Some(Err(FrameError::Utf8)), "RFC 6455, 8.1");
     assert_eq!(frame::messages(&hex("81 06 34 68")).next(), Some(Err(FrameError::Truncated)), "RFC 6455, 5.2");
-    assert_eq!(frame::messages(&hex("81 01 32")).next(), Some(Err(FrameError::NotAMessage)), "a ping is none");
+    assert_eq!(frame::messages(&hex("81 01 32")).next(), Some(Err(FrameError::NotAMessage)), "a ping is not a message");
 }

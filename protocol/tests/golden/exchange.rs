@@ -1,5 +1,5 @@
-//! What the two specifications show going back and forth: handshake, heartbeat, upgrade, and the sample session, on one
-//! session with its decoder, under a hand-moved clock.
+//! The example exchanges of both specifications (handshake, heartbeat, upgrade and the sample session), run on a
+//! session and its decoder with a manual clock.
 
 use std::{sync::Arc, time::Duration, time::Instant};
 
@@ -28,7 +28,7 @@ fn sid() -> Sid {
 }
 
 impl Rig {
-    #[expect(clippy::disallowed_methods, reason = "a start for the hand-moved clock; there is no other way to get one")]
+    #[expect(clippy::disallowed_methods, reason = "the manual clock needs a starting instant")]
     fn open(transport: Transport, config: SessionConfig) -> Rig {
         let now = Instant::now();
         Rig { session: Session::new(Arc::new(config), transport, &sid(), now), decoder: Decoder::new(LIMITS), now }
@@ -41,7 +41,7 @@ impl Rig {
         rig
     }
 
-    /// A GET, and its answer if there is one at once.
+    /// Sends a GET, and returns the response if it is immediate.
     fn get(&mut self) -> Option<String> {
         self.session.handle_get(self.now).unwrap();
         self.answer()
@@ -53,14 +53,14 @@ impl Rig {
             .find_map(|output| if let Output::PollAnswer(body) = output { Some(body.to_string()) } else { None })
     }
 
-    /// A POST, and what the program gets of it.
+    /// Sends a POST, and returns the decoded Socket.IO packets.
     fn post(&mut self, body: &str) -> Vec<Packet> {
         self.session.handle_post_started().unwrap();
         self.session.handle_post(body.to_owned().into(), self.now).unwrap();
         self.received()
     }
 
-    /// A WebSocket frame of the client, and what the program gets of it.
+    /// Sends a WebSocket frame from the client, and returns the decoded Socket.IO packets.
     fn say(&mut self, text: &str) -> Vec<Packet> {
         self.session.handle_websocket_packet(Message::Text(text.into()), self.now);
         self.received()
@@ -80,7 +80,7 @@ impl Rig {
         packet.encode().messages().for_each(|message| self.session.send(message));
     }
 
-    /// The frames that leave, as text; bytes as their number.
+    /// The outgoing frames as text. A binary frame is shown as its length.
     fn frames(&mut self) -> Vec<String> {
         let frame = |output| {
             let Output::WebSocket(packet) = output else { panic!("no frame: {output:?}") };
@@ -125,7 +125,7 @@ fn the_handshake_is_the_example_with_our_own_id() {
     assert_eq!(websocket.frames(), [expected("[]")], "there is nothing to upgrade to");
 }
 
-/// Engine.IO, Heartbeat: the server pings, the client answers, and who does not is taken for gone.
+/// Engine.IO, Heartbeat: the server pings, and closes the session if the client does not reply.
 #[test]
 fn the_server_pings_and_waits_for_the_pong() {
     let mut rig = Rig::open(Transport::WebSocket, pace::config());
@@ -142,13 +142,13 @@ fn the_server_pings_and_waits_for_the_pong() {
     let mut polling = Rig::polling();
     assert_eq!(polling.get(), None);
     polling.pass(300);
-    assert_eq!(polling.answer().as_deref(), Some("2"), "to a client that polls it is the answer");
+    assert_eq!(polling.answer().as_deref(), Some("2"), "a polling client receives the ping as a poll response");
     let mut wrong = Rig::polling();
     wrong.session.handle_post_started().unwrap();
     assert_eq!(wrong.session.handle_post("2".into(), wrong.now), Err(Refusal::BAD_REQUEST), "From v3 to v4");
 }
 
-/// Engine.IO, Upgrade: probe, answer, noop for the open poll, upgrade, and a second WebSocket is not for this session.
+/// Engine.IO, Upgrade: probe, pong, a noop for the pending poll, then the upgrade. A second WebSocket is refused.
 #[test]
 fn the_upgrade_is_the_example() {
     let mut rig = Rig::polling();
@@ -169,7 +169,7 @@ fn two_requests_of_a_kind_at_once_close_the_session() {
     let mut rig = Rig::polling();
     assert_eq!(rig.get(), None);
     assert_eq!(rig.session.handle_get(rig.now), Err(Refusal::EMPTY));
-    assert_eq!(rig.answer().as_deref(), Some("1"), "the first one learns of it");
+    assert_eq!(rig.answer().as_deref(), Some("1"), "the first poll receives the close packet");
     assert_eq!(rig.session.handle_get(rig.now), Err(Refusal::UNKNOWN_SID));
     let mut rig = Rig::polling();
     rig.session.handle_post_started().unwrap();
@@ -206,7 +206,7 @@ fn the_sample_session_goes_as_it_is_written() {
     assert_eq!(rig.outputs().last(), Some(&Output::Closed(CloseReason::ClientClose)));
 }
 
-/// The refusals that a session gives itself, byte for byte (the rest is the server's: its tests have them).
+/// The status and body of each refusal, byte for byte. The server's own tests cover when they are sent.
 #[test]
 fn refusals_have_the_bodies_of_the_reference() {
     let vectors = [

@@ -1,5 +1,5 @@
-//! `socket.io-msgpack-parser` with notepack 2.2: one binary message per packet. The bytes are laid by hand from the formats
-//! of msgpack, each group with what it is, and were held against the official parser.
+//! `socket.io-msgpack-parser` with notepack 2.2: one binary message per packet. The expected bytes are written out from
+//! the msgpack specification, and were checked against the official parser.
 
 use bytes::Bytes;
 use protocol::{
@@ -9,12 +9,12 @@ use protocol::{
 
 use super::{ack, connect, connect_error, decode, disconnect, event, hex};
 
-/// Keys of a packet: fixstr of its length, then the letters.
+/// The keys of a packet, each encoded as a fixstr.
 const TYPE: &str = "a4 74797065";
 const NSP: &str = "a3 6e7370";
 const DATA: &str = "a4 64617461";
 const ID: &str = "a2 6964";
-/// `/` and `/admin`.
+/// The namespaces `/` and `/admin`.
 const ROOT: &str = "a1 2f";
 const ADMIN: &str = "a6 2f61646d696e";
 
@@ -27,7 +27,7 @@ fn packet(kind: &str, data: &str) -> Bytes {
     hex(&format!("83 {TYPE} {kind} {NSP} {ROOT} {DATA} {data}"))
 }
 
-/// An ack with id 0 of one value.
+/// An ack with id 0 and one argument.
 fn value(value: &str) -> Bytes {
     hex(&format!("84 {TYPE} 03 {NSP} {ROOT} {ID} 00 {DATA} 91 {value}"))
 }
@@ -84,7 +84,7 @@ fn every_kind_of_packet_is_read_and_written() {
     }
 }
 
-/// The values of notepack's own tests, each in the one form that is written.
+/// The values from notepack's own tests, each in its shortest encoding.
 #[test]
 fn every_value_has_the_bytes_of_notepack() {
     let vectors = [
@@ -129,7 +129,7 @@ fn every_value_has_the_bytes_of_notepack() {
     }
 }
 
-/// Reads a value inside an ack, and writes it.
+/// Checks that a value inside an ack both decodes and encodes as expected.
 fn both_ways(format: &str, wire: &Bytes, json: &str, attachments: &[&'static [u8]]) {
     let packet = ack("/", 0, &format!("[{json}]"), attachments);
     assert_eq!(read(wire), Ok(vec![packet.clone()]), "{format}: {json}");
@@ -137,7 +137,7 @@ fn both_ways(format: &str, wire: &Bytes, json: &str, attachments: &[&'static [u8
     assert_eq!(written, Message::Binary(wire.clone()), "{format}: {json}");
 }
 
-/// Where a length takes one, two or four bytes: notepack's tests have the same edges.
+/// The boundaries between length fields of one, two and four bytes, as in notepack's tests.
 #[test]
 fn lengths_take_as_many_bytes_as_they_need() {
     const PLACE: &str = r#"{"_placeholder":true,"num":0}"#;
@@ -171,7 +171,7 @@ fn lengths_take_as_many_bytes_as_they_need() {
     }
 }
 
-/// What notepack writes and we never do: JSON has no word for it.
+/// Encodings that are decoded but never produced here, such as notepack extensions that JSON cannot represent.
 #[test]
 fn extensions_of_notepack_are_read_as_json_has_them() {
     let vectors = [
@@ -192,7 +192,7 @@ fn extensions_of_notepack_are_read_as_json_has_them() {
         ("int 16 that is positive", "d1 7fff", "32767"),
         ("int 32 that is positive", "d2 7fffffff", "2147483647"),
         ("int 64 that is positive", "d3 0020000000000000", "9007199254740992"),
-        ("uint 64 beyond what JavaScript counts", "cf 8000000000000000", "9223372036854775808"),
+        ("uint 64 beyond JavaScript's safe integers", "cf 8000000000000000", "9223372036854775808"),
         ("str 8 that is short", "d9 01 61", r#""a""#),
     ];
     for (format, wire, json) in vectors {
@@ -228,14 +228,14 @@ fn what_clients_add_is_understood() {
             hex(&format!("84 {TYPE} 02 {DATA} 91 a1 61 a7 6f7074696f6e73 81 a8 636f6d7072657373 c3 {NSP} {ROOT}")),
             event("/", None, r#"["a"]"#, &[]),
         ),
-        ("a query behind a namespace", hex(&format!("82 {TYPE} 00 {NSP} a4 2f613f62")), connect("/a", None)),
+        ("a query after a namespace", hex(&format!("82 {TYPE} 00 {NSP} a4 2f613f62")), connect("/a", None)),
     ];
     for (what, wire, packet) in vectors {
         assert_eq!(read(&wire), Ok(vec![packet]), "{what}");
     }
 }
 
-/// The four checks of the official parser, with each value that fails them, and bytes that are no msgpack.
+/// Values that fail each of the official parser's four checks, and invalid msgpack.
 #[test]
 fn whatever_the_official_parser_refuses_is_refused() {
     use DecodeError as E;
@@ -280,13 +280,13 @@ fn whatever_the_official_parser_refuses_is_refused() {
     }
 }
 
-/// What the official parser lets through, though no client makes it and the protocol forbids it.
+/// Packets that the official parser accepts although the protocol forbids them and no client sends them.
 #[test]
 fn what_the_protocol_forbids_is_refused_in_msgpack_too() {
     use DecodeError as E;
     let vectors = [
-        ("an EVENT of nothing", packet("02", "90"), E::BadEventName),
-        ("an EVENT of true", packet("02", "91 c3"), E::BadEventName),
+        ("an EVENT with an empty array", packet("02", "90"), E::BadEventName),
+        ("an EVENT named true", packet("02", "91 c3"), E::BadEventName),
         ("a reserved EVENT", packet("02", "91 a7 636f6e6e656374"), E::ReservedEvent),
         ("an id of -1", hex(&format!("84 {TYPE} 02 {NSP} {ROOT} {ID} ff {DATA} 91 a1 61")), E::AckIdOverflow),
         ("an ACK without id", packet("03", "90"), E::MissingAckId),
@@ -294,7 +294,7 @@ fn what_the_protocol_forbids_is_refused_in_msgpack_too() {
     for (what, wire, error) in vectors {
         assert_eq!(read(&wire), Err(error), "{what}");
     }
-    // notepack's tests read extensions of any number; nobody has a use for them, and JSON clients no word.
+    // notepack's tests accept any extension type. Clients do not use them, and JSON cannot represent them.
     for (what, wire, kind) in [
         ("fixext 1", "d4 7f 61", 127),
         ("fixext 8", "d7 7f 6162636461626364", 127),

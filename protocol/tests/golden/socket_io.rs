@@ -1,4 +1,5 @@
-//! Socket.IO v5 (`socket.io-protocol`, and the tests of `socket.io-parser`): packets in text, with attachments behind them.
+//! Socket.IO v5 (`socket.io-protocol`, and the tests of `socket.io-parser`): text packets followed by their
+//! attachments.
 
 use bytes::Bytes;
 use protocol::{
@@ -11,7 +12,7 @@ use super::{ack, connect, connect_error, decode, disconnect, event};
 const ONE: &str = r#"{"_placeholder":true,"num":0}"#;
 const TWO: &str = r#"{"_placeholder":true,"num":0},{"_placeholder":true,"num":1}"#;
 
-/// A text and the attachments behind it.
+/// A text message followed by its attachments.
 fn messages(head: &str, attachments: &[&'static [u8]]) -> Vec<Message> {
     let binary = attachments.iter().map(|data| Message::Binary(Bytes::from_static(data)));
     [Message::Text(head.into())].into_iter().chain(binary).collect()
@@ -49,9 +50,9 @@ fn every_packet_of_the_specification_is_read_and_written() {
         ("Sending and receiving data: main", r#"2["foo"]"#.into(), event("/", None, r#"["foo"]"#, &[])),
         ("Sending and receiving data: custom", r#"2/admin,["bar"]"#.into(), event("/admin", None, r#"["bar"]"#, &[])),
         ("Acknowledgement: main", r#"212["foo"]"#.into(), event("/", Some(12), r#"["foo"]"#, &[])),
-        ("Acknowledgement: nothing to say", "312[]".into(), ack("/", 12, "[]", &[])),
+        ("Acknowledgement: no arguments", "312[]".into(), ack("/", 12, "[]", &[])),
         (
-            "Acknowledgement: asked in custom",
+            "Acknowledgement: requested in custom",
             r#"2/admin,13["foo"]"#.into(),
             event("/admin", Some(13), r#"["foo"]"#, &[]),
         ),
@@ -61,7 +62,7 @@ fn every_packet_of_the_specification_is_read_and_written() {
         ("Disconnection from a namespace: custom", "1/admin,".into(), disconnect("/admin")),
         ("Sample session", r#"2["hey","Jude"]"#.into(), event("/", None, r#"["hey","Jude"]"#, &[])),
         ("Sample session", r#"2/admin,1["tellme"]"#.into(), event("/admin", Some(1), r#"["tellme"]"#, &[])),
-        // Difference between v5 and v4: what was a string is an object; clients of both are about.
+        // A connect error is an object in v5 and was a string in v4. Both are still in use.
         ("parser: connect error", r#"4"Unauthorized""#.into(), connect_error("/", r#""Unauthorized""#)),
         (
             "parser: connect error with an object",
@@ -140,15 +141,15 @@ fn binary_wherever_the_official_parser_puts_it() {
     }
 }
 
-/// Other spellings of the same, by clients that are about; nobody writes them here.
+/// Alternative spellings that some clients send. They are decoded but never produced here.
 #[test]
 fn spellings_that_are_read_and_never_written() {
     let vectors = [
         ("Format: a namespace that ends the packet", "0/random", connect("/random", None)),
         ("Format: a namespace that ends the packet", "1/custom", disconnect("/custom")),
         ("Format: the main namespace by its name", "0/,", connect("/", None)),
-        ("v4: a query behind a namespace", "0/admin?token=1", connect("/admin", None)),
-        ("v4: a query behind a namespace", "0/admin?token=1&uid=abcd,", connect("/admin", None)),
+        ("v4: a query after a namespace", "0/admin?token=1", connect("/admin", None)),
+        ("v4: a query after a namespace", "0/admin?token=1&uid=abcd,", connect("/admin", None)),
         ("v4: a query and a payload", r#"0/admin?a=1,{"token":"123"}"#, connect("/admin", Some(r#"{"token":"123"}"#))),
         ("JSON: white space", "2[ \"a\" , 1 ]", event("/", None, "[ \"a\" , 1 ]", &[])),
         ("JSON: an escaped name", r#"2["\u0061"]"#, event("/", None, r#"["\u0061"]"#, &[])),

@@ -1,4 +1,4 @@
-//! Tests of frames: bytes from RFC 6455, and that reading is the inverse of writing and total.
+//! Frame tests: examples from RFC 6455, round trips, and invalid input.
 
 use proptest::prelude::*;
 

@@ -1,4 +1,4 @@
-//! Tests of polling bodies: golden vectors, limits, and that joining and splitting are inverse.
+//! Polling body tests: golden vectors, limits and round trips.
 
 use proptest::prelude::*;
 

@@ -1,23 +1,23 @@
-//! What a session starts with: the settings all sessions share, and the open packet made of them (protocol.md 1).
+//! Session settings, and the open packet that announces them to the client.
 //!
-//! Invariant: the open packet has exactly the five keys of the specification; test suites check the set.
+//! Invariant: the open packet has exactly the five keys of the specification; conformance suites check the set.
 
 use std::time::Duration;
 
 use crate::{Sid, engine::Packet};
 
-/// What all sessions of a server share.
+/// Settings shared by all sessions of a server.
 #[derive(Clone, Debug)]
 pub struct SessionConfig {
-    /// From the answer to a ping to the next ping.
+    /// The time from a pong to the next ping.
     pub ping_interval: Duration,
     /// How long the client may take to answer a ping.
     pub ping_timeout: Duration,
     /// How long a candidate WebSocket may take to finish the upgrade.
     pub upgrade_timeout: Duration,
-    /// Largest polling body in bytes; the driver holds WebSocket messages to it.
+    /// The largest polling body in bytes. The driver applies the same limit to WebSocket messages.
     pub max_payload: usize,
-    /// Most packets in one polling body from a client.
+    /// The maximum number of packets in one polling body from a client.
     pub packets_per_payload: usize,
     /// Whether polling clients are offered the WebSocket.
     pub websocket_upgrade: bool,
@@ -25,7 +25,7 @@ pub struct SessionConfig {
     pub polling_close_wait: Duration,
 }
 
-/// How messages travel.
+/// The transport that carries a session's packets.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Transport {
     /// HTTP long-polling.

@@ -1,8 +1,9 @@
-//! The heartbeat: in v4 the server pings and the client answers in time (protocol.md 3), in v3 the client pings (8).
+//! The Engine.IO heartbeat. In v4 the server pings and the client must reply in time; in v3 the client pings.
 //!
-//! Invariants: at most one ping is unanswered; the next one is due a whole interval after the answer; a pong that
-//! nobody asked for changes nothing, so a client cannot keep itself alive by talking without listening.
-//! The exception is a long upload, which delays the pong behind it: the ping is repeated while the upload progresses.
+//! Invariants:
+//! - At most one ping is outstanding, and the next one is due a full interval after its pong.
+//! - An unsolicited pong is ignored, so a client that sends but never reads still times out.
+//! - A long upload delays the pong queued after it, so the ping is repeated while the upload makes progress.
 
 use std::time::{Duration, Instant};
 
@@ -13,15 +14,15 @@ use crate::engine::{Packet, Revision};
 
 #[derive(Clone, Copy)]
 pub(super) enum Heartbeat {
-    /// The next ping is due then.
+    /// The server sends its next ping at this time.
     Resting(Instant),
-    /// A ping is out; its answer must be here by then.
+    /// A ping is outstanding, and its pong must arrive by this time.
     Waiting(Instant),
-    /// The client pings; its next one must be here by then.
+    /// Engine.IO v3: the client's next ping must arrive by this time.
     Listening(Instant),
 }
 
-/// What is due now.
+/// The action that the heartbeat timer requires.
 enum Beat {
     Nothing,
     Ping,
@@ -36,7 +37,7 @@ impl Heartbeat {
         }
     }
 
-    /// A ping of the client; whether it may send any.
+    /// Handles a ping from the client. Returns `false` if clients may not ping in this revision.
     pub(super) fn handle_ping(&mut self, now: Instant, config: &SessionConfig) -> bool {
         match self {
             Heartbeat::Listening(due) => {
@@ -54,7 +55,8 @@ impl Heartbeat {
         }
     }
 
-    /// A late timer gives the client its whole time to answer: the deadline counts from the ping as it was sent.
+    /// Returns the action that is due. The pong deadline counts from when the ping is actually sent, so a late timer
+    /// does not shorten it.
     fn handle_timeout(&mut self, now: Instant, timeout: Duration) -> Beat {
         match self {
             Heartbeat::Resting(due) if *due <= now => {
@@ -99,7 +101,7 @@ impl Session {
         self.uploading = false;
     }
 
-    /// When the ping went out that its client has not answered; `None` if there is none.
+    /// When the outstanding ping was sent, if there is one.
     pub fn pinged_at(&self) -> Option<Instant> {
         match &self.heartbeat {
             Heartbeat::Waiting(due) => due.checked_sub(self.config.ping_timeout),

@@ -1,11 +1,9 @@
-//! One Engine.IO session as a value: handshake, heartbeat, polling, upgrade and close (protocol.md 1 to 6).
+//! The state machine of one Engine.IO session, without I/O: handshake, heartbeat, polling, upgrade and close.
 //!
-//! Invariants: messages leave in the order of `send` and arrive in the order the client sent them, across the switch
-//! of transports too. Every request that was let in is answered: an open poll at the latest when the session ends.
-//! `Output::Closed` comes exactly once and last.
-//!
-//! The driver calls one verb, then takes outputs until there are none, then arms its timer for `poll_timeout`. All
-//! sends of one turn before that leave in one poll answer.
+//! Invariants:
+//! - Messages keep their order in both directions, including across an upgrade.
+//! - Every accepted request gets a response. A pending poll gets one at the latest when the session ends.
+//! - `Output::Closed` is produced exactly once, as the last output.
 
 mod handshake;
 mod heartbeat;
@@ -41,12 +39,15 @@ const BUFFERED_BYTES_MAX: usize = 8 << 20;
 
 enum Phase {
     Open,
-    /// The server closed; the last packets wait for a poll until then.
+    /// The server closed the session. The remaining packets wait for a poll until this deadline.
     Closing(CloseReason, Instant),
     Closed,
 }
 
-/// One session. See the module for how it is driven.
+/// One Engine.IO session.
+///
+/// The driver (the code that does the I/O) calls one input method, drains `poll_output`, then sets its timer to
+/// `poll_timeout`. Messages sent before the outputs are drained are batched into one poll response.
 pub struct Session {
     config: Arc<SessionConfig>,
     revision: Revision,
@@ -61,8 +62,8 @@ pub struct Session {
 }
 
 impl Session {
-    /// A session of the revision that its id says, with its open packet queued. The handshake request of a polling session
-    /// is a poll like any other: call `handle_get` for it.
+    /// Creates a session with the revision encoded in `sid`, and queues its open packet. The handshake request of a
+    /// polling session is an ordinary poll: call `handle_get` for it.
     pub fn new(config: Arc<SessionConfig>, transport: Transport, sid: &Sid, now: Instant) -> Session {
         let open = handshake::open_packet(&config, transport, sid);
         let revision = sid.revision();
@@ -82,11 +83,11 @@ impl Session {
         session
     }
 
-    /// A poll arrived and waits for `Output::PollAnswer`.
+    /// Handles a poll (a GET request). Its response is a later `Output::PollAnswer`.
     ///
     /// # Errors
-    /// The request is to be answered with the refusal. If another poll was open, both sides are confused: that one is
-    /// released and the session closed.
+    /// Respond to the request with the refusal. If another poll was pending, that poll is completed and the session is
+    /// closed.
     pub fn handle_get(&mut self, now: Instant) -> Result<(), Refusal> {
         self.admit_request()?;
         if self.polling.get_open {
@@ -98,11 +99,11 @@ impl Session {
         Ok(())
     }
 
-    /// The head of a POST arrived. `handle_post` or `handle_post_aborted` must follow.
+    /// Handles the headers of a POST. `handle_post` or `handle_post_aborted` must follow.
     ///
     /// # Errors
-    /// The request is to be answered with the refusal. If another POST was open, the session is closed, because the
-    /// order of the two could not be told.
+    /// Respond to the request with the refusal. If another POST was in progress, the session is closed, because the
+    /// order of the two is undefined.
     pub fn handle_post_started(&mut self) -> Result<(), Refusal> {
         self.admit_request()?;
         if self.polling.post_open {
@@ -113,12 +114,12 @@ impl Session {
         Ok(())
     }
 
-    /// The whole body of a POST arrived. `Ok` is answered with `ok`. A POST that started before the switch to the
-    /// WebSocket still counts.
+    /// Handles the complete body of a POST. On success, respond with `ok`. A POST that started before an upgrade is
+    /// still processed.
     ///
     /// # Errors
-    /// The request is to be answered with the refusal: the session is gone, or it is closed now because of the body,
-    /// of which nothing was delivered if it could not be decoded.
+    /// Respond to the request with the refusal. The session was already closed, or the body violated the protocol and
+    /// closed it. No message is delivered from a body that fails to decode.
     pub fn handle_post(&mut self, body: Bytes, now: Instant) -> Result<(), Refusal> {
         self.polling.post_open = false;
         match self.phase {
@@ -134,15 +135,15 @@ impl Session {
         packets.into_iter().try_for_each(|packet| self.handle_packet(packet, now)).map_err(|()| Refusal::BAD_REQUEST)
     }
 
-    /// The body of a POST never arrived whole, or was refused for its size. The session stays.
+    /// Handles a POST whose body was incomplete or too large. The session stays open.
     pub fn handle_post_aborted(&mut self, _now: Instant) {
         self.polling.post_open = false;
     }
 
-    /// A WebSocket was opened with the sid of this session, and wants to become its transport.
+    /// Handles a WebSocket that was opened with this session's id. It becomes the upgrade candidate.
     ///
     /// # Errors
-    /// It may not, and must be closed at once. Nothing changed.
+    /// The session cannot be upgraded and is unchanged. Close the WebSocket immediately.
     pub fn handle_websocket_opened(&mut self, now: Instant) -> Result<(), UpgradeRefused> {
         match self.phase {
             Phase::Open => {}
@@ -158,7 +159,7 @@ impl Session {
         Ok(())
     }
 
-    /// One WebSocket message: the text of a packet, or the content of a binary message.
+    /// Handles one WebSocket message: a packet in text form, or binary data.
     pub fn handle_websocket_packet(&mut self, message: Message, now: Instant) {
         match (&self.phase, self.transport) {
             (Phase::Open, Transport::WebSocket) => {}
@@ -168,11 +169,11 @@ impl Session {
             (Phase::Closing(..), Transport::WebSocket) | (Phase::Closed, _) => return,
         }
         let Ok(packet) = self.revision.decode_frame(message) else { return self.finish(CloseReason::ParseError) };
-        // An error closed the session, which is all there is to do without a request to answer.
+        // An error has already closed the session, and there is no request to respond to.
         let _ = self.handle_packet(packet, now);
     }
 
-    /// The session's WebSocket is gone. `clean` tells whether a closing handshake came first.
+    /// Handles the end of the session's WebSocket. `clean` is true if there was a closing handshake.
     pub fn handle_websocket_closed(&mut self, clean: bool, _now: Instant) {
         self.candidate = None;
         if self.transport == Transport::WebSocket {
@@ -180,7 +181,7 @@ impl Session {
         }
     }
 
-    /// Does whatever is due at `now`. Calling it early or twice is harmless.
+    /// Runs the timers that are due at `now`. Calling it early or twice is harmless.
     pub fn handle_timeout(&mut self, now: Instant) {
         match self.phase {
             Phase::Open => {}
@@ -206,12 +207,12 @@ impl Session {
         }
     }
 
-    /// Where messages leave now.
+    /// The current transport.
     pub fn transport(&self) -> Transport {
         self.transport
     }
 
-    /// Sends one message. After `close` it is dropped. The caller bounds what it sends by `buffered_bytes`.
+    /// Sends one message, or drops it after `close`. The caller applies backpressure using `buffered_bytes`.
     pub fn send(&mut self, message: Message) {
         match self.phase {
             Phase::Open => self.emit_bounded(Packet::Message(message)),
@@ -219,16 +220,16 @@ impl Session {
         }
     }
 
-    /// Bytes of memory that wait for a poll: 0 when nothing does.
+    /// The memory used by packets that wait for a poll, in bytes.
     pub fn buffered_bytes(&self) -> usize {
         self.polling.memory()
     }
 
-    /// Closes from the server's side. A polling client may fetch what was sent before, and a close packet, by a poll
-    /// that is open or comes within `polling_close_wait`, unless the reason is that it does not fetch. Messages that came
-    /// from the client and were not taken yet are dropped.
+    /// Closes the session from the server side, and drops received messages that the driver has not yet taken.
     ///
-    /// A client whose probe was answered has stopped polling, so it may finish the upgrade and receive the rest there.
+    /// Depending on `reason`, a polling client has `polling_close_wait` to fetch the buffered packets and a close
+    /// packet. A client whose upgrade probe was answered has stopped polling, so it may finish the upgrade and receive
+    /// the buffered packets on the WebSocket.
     pub fn close(&mut self, reason: CloseReason, now: Instant) {
         self.outputs.retain(|output| !matches!(output, Output::Message(_)));
         match (&self.phase, self.transport) {
@@ -244,17 +245,17 @@ impl Session {
         }
     }
 
-    /// Whether the session is over. One that waits for a last poll is not.
+    /// Whether the session has ended. False while a closing session waits for its last poll.
     pub fn is_closed(&self) -> bool {
         matches!(self.phase, Phase::Closed)
     }
 
-    /// Why the session is over, while its last output was not taken.
+    /// The close reason, from when the session ends until the driver takes `Output::Closed`.
     pub fn closed_for(&self) -> Option<CloseReason> {
         self.outputs.iter().find_map(|output| if let Output::Closed(reason) = output { Some(*reason) } else { None })
     }
 
-    /// What the driver has to do next.
+    /// Returns the next action for the driver.
     pub fn poll_output(&mut self) -> Option<Output> {
         if self.outputs.is_empty()
             && let Some(body) = self.polling.take_answer(self.revision, self.config.max_payload)
@@ -268,7 +269,7 @@ impl Session {
         }
         let output = self.outputs.pop_front();
         if output.is_none() {
-            // There are thousands of sessions that have nothing to say.
+            // Free the queue's allocation: a node has thousands of idle sessions.
             self.outputs = VecDeque::new();
         }
         output
@@ -276,7 +277,7 @@ impl Session {
 
     fn handle_packet(&mut self, packet: Packet, now: Instant) -> Result<(), ()> {
         match packet {
-            // Behind a close packet in the same body nothing counts.
+            // Ignore packets that follow a close packet in the same body.
             _ if self.is_closed() => {}
             Packet::Message(message) => self.outputs.push_back(Output::Message(message)),
             Packet::Pong(_) => self.heartbeat.handle_pong(now, self.config.ping_interval),
@@ -288,14 +289,14 @@ impl Session {
                 self.finish(CloseReason::TransportError);
                 return Err(());
             }
-            // Without meaning from a client here; the reference ignores them too.
+            // These packets have no meaning from a client here. The reference server also ignores them.
             Packet::Open(_) | Packet::Upgrade | Packet::Noop => {}
         }
         Ok(())
     }
 
     fn handle_candidate_packet(&mut self, message: &Message, now: Instant) {
-        // Without a candidate this is the rest of a WebSocket that was told to close.
+        // Without a candidate, this message comes from a WebSocket that is already being closed.
         let Some(candidate) = &mut self.candidate else { return };
         match candidate.handle_packet(message, now) {
             Step::Answer(packet) => {
@@ -307,7 +308,8 @@ impl Session {
         }
     }
 
-    /// From the probe on, a waiting poll must not keep the client from pausing. Messages release it just as well.
+    /// After the probe, completes an idle poll with a noop so that the client can pause polling. A poll that has
+    /// messages to return completes anyway.
     fn release_poll_for_candidate(&mut self, now: Instant) {
         if self.polling.has_idle_poll() && self.candidate.as_mut().is_some_and(|candidate| candidate.releases_poll(now))
         {
@@ -333,7 +335,7 @@ impl Session {
         }
     }
 
-    /// Sends a packet by the transport of now.
+    /// Sends a packet on the current transport.
     fn emit(&mut self, packet: Packet) {
         match self.transport {
             Transport::Polling => self.polling.push(packet),
@@ -341,7 +343,8 @@ impl Session {
         }
     }
 
-    /// Sends what a client can have without end, and so only as long as it fetches it.
+    /// Sends a packet, or closes the session as a slow consumer if the polling buffer is full. Used for packets whose
+    /// number is unbounded.
     fn emit_bounded(&mut self, packet: Packet) {
         if self.is_buffered_beyond(BUFFERED_BYTES_MAX) {
             self.finish(CloseReason::SlowConsumer);
@@ -354,7 +357,7 @@ impl Session {
         self.transport == Transport::WebSocket || self.candidate.is_some()
     }
 
-    /// Whether a polling request belongs to this session at all.
+    /// Checks that the session can accept a polling request.
     fn admit_request(&self) -> Result<(), Refusal> {
         match (&self.phase, self.transport) {
             (Phase::Closed, Transport::Polling | Transport::WebSocket) => Err(Refusal::UNKNOWN_SID),
@@ -363,7 +366,7 @@ impl Session {
         }
     }
 
-    /// Ends the session at once: the open poll learns of it, the WebSocket is closed, the buffer is dropped.
+    /// Ends the session immediately: completes the pending poll, closes the WebSocket and drops the buffer.
     fn finish(&mut self, reason: CloseReason) {
         self.release_poll(if reason == CloseReason::ClientClose { &Packet::Noop } else { &Packet::Close });
         if self.has_websocket() {
@@ -372,7 +375,7 @@ impl Session {
         self.end(reason);
     }
 
-    /// The last step of every end. A session that was closing keeps the reason it was closed for.
+    /// The final step of every close. A session that was already closing keeps its original reason.
     fn end(&mut self, reason: CloseReason) {
         let reason = match self.phase {
             Phase::Open => reason,

@@ -5,19 +5,19 @@ use bytestring::ByteString;
 use super::CloseReason;
 use crate::engine::{Message, Packet};
 
-/// What the driver has to do.
+/// An action that the driver must perform.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Output {
-    /// Give this to the Socket.IO layer, in order.
+    /// Pass this message to the Socket.IO layer, in order.
     Message(Message),
-    /// Answer the open poll: 200, `text/plain; charset=UTF-8`.
+    /// Respond to the pending poll with this body: 200, `text/plain; charset=UTF-8`.
     PollAnswer(ByteString),
-    /// Write this packet to the session's WebSocket, be it a candidate or the transport.
+    /// Write this packet to the session's WebSocket, which is either the transport or an upgrade candidate.
     WebSocket(Packet),
-    /// The WebSocket is the transport now; what was buffered follows as `WebSocket` outputs.
+    /// The WebSocket is now the transport. Buffered packets follow as `WebSocket` outputs.
     Upgraded,
-    /// Close the session's WebSocket with this code, or without one, and tell the session nothing more of it.
+    /// Close the session's WebSocket, with this close code if any, and report no further events from it.
     CloseWebSocket(Option<u16>),
-    /// The session is over; forget it.
+    /// The session has ended and can be dropped.
     Closed(CloseReason),
 }

@@ -1,7 +1,9 @@
-//! The polling side of a session: what waits for the next poll, and which requests are open.
+//! The long-polling state of a session: packets buffered for the next poll, and the requests in progress.
 //!
-//! Invariants: packets leave in the order they came; an open poll is only ever answered with at least one packet;
-//! `bytes` is the content of all buffered packets, and `memory` what they cost: the smallest message has its price too.
+//! Invariants:
+//! - Packets are sent in the order they were queued, and every poll response has at least one packet.
+//! - `bytes` is the encoded length of the buffered packets. `memory` adds the per-packet overhead, so that tiny
+//!   messages also count against the limit.
 
 use std::{collections::VecDeque, time::Instant};
 
@@ -10,7 +12,7 @@ use bytestring::ByteString;
 use super::{CloseReason, Output, Session};
 use crate::engine::{Packet, Revision, burst_allowance};
 
-/// python-engineio refuses an answer of more than 16 packets; what is left goes out by the next poll.
+/// python-engineio rejects a response with more than 16 packets. The remaining packets go in the next poll.
 const PACKETS_PER_ANSWER: usize = 16;
 
 impl Session {
@@ -25,21 +27,22 @@ impl Session {
         self.polling.memory() > limit.saturating_add(burst_allowance(self.polling.largest))
     }
 
-    /// The client gave up its open poll: what the answer would have held is lost, so the session is closed.
+    /// Handles a poll that the client aborted. Its response may be lost, so the session is closed.
     pub fn handle_get_aborted(&mut self, _now: Instant) {
         if std::mem::take(&mut self.polling.get_open) {
             self.finish(CloseReason::TransportError);
         }
     }
 
-    /// Whoever carries the open poll cannot wait any longer: it is answered, if by saying nothing, and the client asks again.
+    /// Completes an idle poll with a noop because the driver cannot hold the request any longer. The client then polls
+    /// again.
     pub fn handle_get_released(&mut self) {
         if self.polling.has_idle_poll() {
             self.release_poll(&Packet::Noop);
         }
     }
 
-    /// Answers the open poll, if there is one, with this packet instead of the buffer.
+    /// Completes the pending poll, if any, with `packet` instead of the buffered packets.
     pub(super) fn release_poll(&mut self, packet: &Packet) {
         if std::mem::take(&mut self.polling.get_open) {
             self.outputs.push_back(Output::PollAnswer(self.revision.encode_body([packet])));
@@ -66,7 +69,7 @@ impl Polling {
         self.buffer.push_back(packet);
     }
 
-    /// Bytes that the buffered packets take, each with its place in the queue.
+    /// The memory used by the buffered packets, including their queue entries.
     pub(super) fn memory(&self) -> usize {
         self.bytes + self.buffer.len() * size_of::<Packet>()
     }
@@ -75,12 +78,12 @@ impl Polling {
         self.buffer.is_empty()
     }
 
-    /// Whether a poll waits and there is nothing to answer it with.
+    /// Whether a poll is pending and the buffer is empty.
     pub(super) fn has_idle_poll(&self) -> bool {
         self.get_open && self.is_empty()
     }
 
-    /// The answer to the open poll, if there is one and something to say.
+    /// Builds the response to the pending poll; `None` if no poll is pending or the buffer is empty.
     pub(super) fn take_answer(&mut self, revision: Revision, max_bytes: usize) -> Option<ByteString> {
         if !self.get_open || self.buffer.is_empty() {
             return None;
@@ -100,7 +103,7 @@ impl Polling {
         Some(body)
     }
 
-    /// Everything that did not leave by a poll, oldest first.
+    /// Takes all buffered packets, oldest first.
     pub(super) fn take_buffer(&mut self) -> VecDeque<Packet> {
         self.bytes = 0;
         std::mem::take(&mut self.buffer)

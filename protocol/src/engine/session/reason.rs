@@ -1,8 +1,8 @@
-//! Why sessions end.
+//! The reasons why a session ends.
 //!
-//! Invariant: every reason has one stable metric label, and says by itself how the transport is to be closed.
+//! Each reason has a stable metric label and determines how the transport is closed.
 
-/// A code for private use, by custom the one that says what 401 says in HTTP.
+/// A private-use WebSocket close code, by convention the equivalent of HTTP 401.
 const UNAUTHORIZED: u16 = 4401;
 
 /// Why a session ended.
@@ -10,29 +10,29 @@ const UNAUTHORIZED: u16 = 4401;
 pub enum CloseReason {
     /// The WebSocket was closed by the client.
     TransportClose,
-    /// The transport broke, or the client broke its rules (two polls at once, a ping in the wrong direction).
+    /// The transport failed, or the client violated its rules (overlapping polls, or a ping in the wrong direction).
     TransportError,
-    /// No answer to a ping in time.
+    /// The heartbeat timed out.
     PingTimeout,
-    /// Something undecodable arrived.
+    /// The client sent data that could not be decoded.
     ParseError,
     /// The client sent a close packet.
     ClientClose,
-    /// The server wants this one session gone.
+    /// The server closed this particular session.
     ServerClose,
-    /// The client reads more slowly than its messages come.
+    /// The client reads too slowly to keep up with its messages.
     SlowConsumer,
     /// No namespace was joined in time.
     ConnectTimeout,
-    /// The node is going away; the client should come back elsewhere.
+    /// The node is shutting down. The client should reconnect to another node.
     Draining,
-    /// The node has more than its share; the client should come back, best elsewhere.
+    /// The node has more than its share of sessions. The client should reconnect, preferably to another node.
     Rebalanced,
-    /// The client sent far more than it may.
+    /// The client far exceeded its rate limit.
     RateLimited,
-    /// The client is nobody any more that may be here.
+    /// The client is no longer authorized.
     Unauthorized,
-    /// The server is short of memory and gives this session up.
+    /// The server is low on memory and closed this session to shed load.
     Overloaded,
 }
 
@@ -56,7 +56,7 @@ impl CloseReason {
         }
     }
 
-    /// The WebSocket close code (RFC 6455, 7.4.1); `None` where a plain close frame says enough.
+    /// The WebSocket close code (RFC 6455, 7.4.1); `None` for a close frame without a code.
     pub(super) fn websocket_code(self) -> Option<u16> {
         match self {
             CloseReason::TransportError | CloseReason::ParseError => Some(1002),
@@ -72,7 +72,7 @@ impl CloseReason {
         }
     }
 
-    /// Whether a polling client should still get what was sent to it, and a close packet, by its next poll.
+    /// Whether a polling client may still fetch its buffered packets and a close packet.
     pub(super) fn lets_client_poll(self) -> bool {
         match self {
             CloseReason::ParseError

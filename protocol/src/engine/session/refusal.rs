@@ -1,7 +1,7 @@
-//! The HTTP answers to Engine.IO requests that are refused (protocol.md 5).
+//! HTTP error responses to Engine.IO requests.
 //!
-//! Invariant: status and body are byte for byte what the reference implementation answers, because clients and test
-//! suites look at them.
+//! Invariant: status and body match the reference server byte for byte, because clients and conformance suites check
+//! them.
 
 use std::borrow::Cow;
 
@@ -12,14 +12,14 @@ pub struct Refusal {
     pub status: u16,
     /// Engine.IO error code; `None` for an empty body.
     pub code: Option<u8>,
-    /// Text for humans, without characters that JSON must escape.
+    /// The human-readable message. It must not contain characters that need escaping in JSON.
     pub message: &'static str,
 }
 
 impl Refusal {
     /// No or unknown `transport`.
     pub const TRANSPORT_UNKNOWN: Refusal = Refusal::json(400, 0, "Transport unknown");
-    /// The session does not exist, or no longer.
+    /// The session does not exist or has ended.
     pub const UNKNOWN_SID: Refusal = Refusal::json(400, 1, "Session ID unknown");
     /// A handshake with a method other than GET.
     pub const BAD_HANDSHAKE_METHOD: Refusal = Refusal::json(400, 2, "Bad handshake method");
@@ -29,9 +29,9 @@ impl Refusal {
     pub const FORBIDDEN: Refusal = Refusal::json(403, 4, "Forbidden");
     /// `EIO` is missing or names a version that is not served.
     pub const UNSUPPORTED_PROTOCOL_VERSION: Refusal = Refusal::json(400, 5, "Unsupported protocol version");
-    /// A second poll or POST at the same time, or a POST that is not text.
+    /// An overlapping poll or POST, or a POST that is not text.
     pub const EMPTY: Refusal = Refusal::empty(400);
-    /// A body over maxPayload; the session stays.
+    /// A body larger than `maxPayload`. The session stays open.
     pub const TOO_LARGE: Refusal = Refusal::empty(413);
     /// PUT, DELETE and the like on a live session.
     pub const BAD_METHOD: Refusal = Refusal::empty(500);

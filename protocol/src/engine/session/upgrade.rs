@@ -1,26 +1,27 @@
-//! A WebSocket that wants to take over from polling (protocol.md 4).
+//! The upgrade from polling to WebSocket. Until the upgrade completes, the WebSocket is called the candidate.
 //!
-//! Invariants: it may say `2probe`, then `5`, and nothing else; whatever goes wrong costs only the candidate. Polling
-//! stays the active transport until the `5`.
+//! Invariants:
+//! - The candidate may send only `2probe` and then `5`. Any failure closes the candidate but not the session.
+//! - Polling remains the transport until the `5` arrives.
 
 use std::time::{Duration, Instant};
 
 use crate::engine::{Message, Packet};
 
-/// How soon another poll is released while the client pauses polling. Not at once, because a client that has not seen
-/// the probe's answer yet polls again and would spin.
+/// The minimum interval between noop responses during an upgrade. A client that has not yet received the probe's pong
+/// polls again immediately, and would otherwise spin.
 const RELEASE_INTERVAL: Duration = Duration::from_millis(100);
 
 pub(super) struct Candidate {
-    /// The `5` must have arrived by then.
+    /// The deadline for the upgrade packet (`5`).
     deadline: Instant,
-    /// From then on a waiting poll is released; `None` before the probe.
+    /// The earliest time to complete an idle poll with a noop; `None` before the probe.
     release_at: Option<Instant>,
 }
 
-/// What a packet from the candidate means.
+/// The session's reaction to a packet from the candidate.
 pub(super) enum Step {
-    /// Answer the probe.
+    /// Reply to the probe with this packet.
     Answer(Packet),
     /// The WebSocket is the transport now.
     Switch,
@@ -45,7 +46,7 @@ impl Candidate {
         }
     }
 
-    /// Whether a poll that waits now is to be released. Saying yes starts the next interval.
+    /// Whether an idle poll should be completed now. Returning `true` starts the next interval.
     pub(super) fn releases_poll(&mut self, now: Instant) -> bool {
         let due = self.release_at.is_some_and(|at| at <= now);
         if due {
@@ -76,7 +77,7 @@ impl Candidate {
     }
 }
 
-/// Why a WebSocket cannot become a candidate. The session lives on; the driver closes that WebSocket at once.
+/// Why a WebSocket cannot upgrade a session. The driver closes that WebSocket immediately; the session is unaffected.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum UpgradeRefused {
     /// Upgrades are switched off.
@@ -85,7 +86,7 @@ pub enum UpgradeRefused {
     /// The session has its WebSocket already, or another one is probing.
     #[error("the session already has a WebSocket")]
     Occupied,
-    /// The session is over or about to be.
+    /// The session is closed or closing.
     #[error("the session is closed")]
     Closed,
 }

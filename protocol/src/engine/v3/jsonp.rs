@@ -1,21 +1,23 @@
-//! Polling for pages that have nothing better than script tags and forms: an answer is a script, a POST is a form.
+//! JSONP polling for old browsers: a poll response is a script, and a POST body is a URL-encoded form.
 //!
-//! Invariants: whatever an answer says, its script is one call with one string; reading a form is total.
+//! Invariants: the script is always one call with one string argument, whatever the response contains. Reading a form
+//! never fails.
 
 use std::fmt::Write as _;
 
 use bytestring::ByteString;
 
-/// The field of the form.
+/// The form field that holds the body.
 const FIELD: &str = "d";
 
-/// The script that gives an answer to its page, which numbered its callback; all but digits of that number is left out.
+/// Wraps a poll response in a script that calls the page's numbered callback. Non-digits in `callback` are dropped.
 pub fn script(callback: &str, answer: &str) -> String {
     let mut out = String::with_capacity(answer.len() + answer.len() / 4 + 32);
     out.push_str("___eio[");
     out.extend(callback.chars().filter(char::is_ascii_digit));
     out.push_str("](");
-    // A string always serialises. Two characters that JSON allows in it end a line of an old script.
+    // Serializing a string cannot fail. U+2028 and U+2029 are valid in JSON strings but end a line in older JavaScript,
+    // so they are escaped.
     let text = serde_json::to_string(answer).unwrap_or_default();
     for part in text.split_inclusive(['\u{2028}', '\u{2029}']) {
         match part.char_indices().next_back() {
@@ -31,13 +33,14 @@ pub fn script(callback: &str, answer: &str) -> String {
     out
 }
 
-/// The body in a form; empty if there is none.
+/// Extracts the body from a form; empty if the field is missing.
 pub(super) fn read(form: &[u8]) -> ByteString {
     let field = form_urlencoded::parse(form).find(|(name, _)| name == FIELD);
     field.map(|(_, text)| unescape(&text)).unwrap_or_default().into()
 }
 
-/// Forms change line ends, so clients write a line feed as `\n`, and what was `\n` before with one more backslash.
+/// Reverses the client's escaping. Forms normalize line endings, so clients write a line feed as `\n` and a literal
+/// `\n` as `\\n`.
 fn unescape(text: &str) -> String {
     let mut out = String::with_capacity(text.len());
     let mut rest = text;

@@ -1,4 +1,4 @@
-//! Tests of v3 on the wire: bodies that engine.io-parser 1.3.2 and 2.2.1 wrote, limits, and that writing and reading are inverse.
+//! Engine.IO v3 tests: bodies written by engine.io-parser 1.3.2 and 2.2.1, limits, and round trips.
 
 use proptest::prelude::*;
 
@@ -111,7 +111,11 @@ fn limits_are_exact() {
     let read = |body: &'static str| decode(body.into(), limits);
     assert!(read("7:4123456").is_ok() && read("1:21:21:2").is_ok());
     assert_eq!(read("8:41234567"), Err(PayloadError::TooLarge { limit: 9 }));
-    assert_eq!(read("0:0:0:0:"), Err(PayloadError::TooManyPackets { limit: 3 }), "an empty one is work too");
+    assert_eq!(
+        read("0:0:0:0:"),
+        Err(PayloadError::TooManyPackets { limit: 3 }),
+        "empty packets count against the limit"
+    );
 }
 
 #[test]
@@ -123,10 +127,14 @@ fn a_frame_of_a_binary_message_begins_with_its_type() {
     assert_eq!(frame(b"\x04\x09\x08"), Ok(binary(&[9, 8])));
     assert_eq!(frame(b"\x04"), Ok(binary(&[])));
     assert_eq!((frame(b""), frame(b"\x02")), (Err(PacketError::Empty), Err(PacketError::UnknownType)));
-    assert_eq!(decode_frame(Message::Text("b4CQg=".into())), Ok(binary(&[9, 8])), "for those that write no bytes");
+    assert_eq!(
+        decode_frame(Message::Text("b4CQg=".into())),
+        Ok(binary(&[9, 8])),
+        "clients without binary support send base64"
+    );
 }
 
-/// A body as 1.x clients and python-engineio write it.
+/// Encodes a binary body, as 1.x clients and python-engineio do.
 fn row_of_bytes(packets: &[Packet]) -> Vec<u8> {
     let mut out = Vec::new();
     for packet in packets {

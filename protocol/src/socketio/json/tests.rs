@@ -1,4 +1,4 @@
-//! Tests of the JSON questions, mostly against `serde_json`, which answers them by building values.
+//! Tests of the JSON scanner, mostly by comparison with values that `serde_json` parses.
 
 use proptest::prelude::*;
 use serde_json::Value;

@@ -1,8 +1,9 @@
-//! An event for many, as Socket.IO servers and emitters tell it each other over Redis: `[uid, packet, opts]` (protocol.md 10;
-//! `@socket.io/redis-adapter` 8 and `@socket.io/redis-emitter` 5, with notepack 3).
+//! The broadcast messages that Socket.IO servers and emitters exchange over Redis, as defined by
+//! `@socket.io/redis-adapter` 8 and `@socket.io/redis-emitter` 5 with notepack 3.
 //!
-//! Invariants: the event obeys the rules for events of clients, so nobody behind this checks it again; the order of keys does
-//! not matter, and keys that are not known are passed.
+//! Invariants:
+//! - A decoded event satisfies the same rules as an event from a client, so later layers do not check it again.
+//! - Map keys may be in any order, and unknown keys are skipped.
 
 use bytes::Bytes;
 use bytestring::ByteString;
@@ -14,31 +15,31 @@ use super::{
 };
 use crate::socketio::{Args, DecodeError, DecoderLimits, Packet, ROOT_NAMESPACE, codec};
 
-/// The types of an event; with attachments it has one of its own where servers are older.
+/// The packet types of an event. Older servers use BINARY_EVENT (5) for events with attachments.
 const EVENT: [u64; 2] = [2, 5];
 
-/// See the module.
+/// A broadcast in the Redis adapter's format: the msgpack array `[uid, packet, opts]`.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Broadcast {
-    /// Who says it: a server knows its own words by it. Emitters have no name of their own.
+    /// The sender's id, which a server uses to skip its own messages. Emitters all share one id.
     pub uid: ByteString,
     /// The namespace.
     pub nsp: ByteString,
-    /// Name and arguments.
+    /// The event name and arguments.
     pub args: Args,
-    /// The target rooms; none = every socket of the namespace. An empty name matches no room.
+    /// The target rooms. An empty list means every socket of the namespace. An empty name matches no room.
     pub rooms: Vec<ByteString>,
-    /// Their members are not meant.
+    /// Rooms whose members are excluded.
     pub except: Vec<ByteString>,
-    /// It may be lost where a client is busy.
+    /// Whether the event may be dropped for a client that is not ready to receive it.
     pub volatile: bool,
 }
 
 impl Broadcast {
-    /// Reads what another server or an emitter says; attachments are slices of the message.
+    /// Decodes a broadcast from another server or an emitter. Attachments are slices of `message`.
     ///
     /// # Errors
-    /// It is no broadcast, or breaks a limit.
+    /// The message is not a valid broadcast, or exceeds a limit.
     pub fn decode(message: &Bytes, limits: &DecoderLimits) -> Result<Broadcast, DecodeError> {
         if message.len() > limits.bytes {
             return Err(DecodeError::TooLarge { limit: limits.bytes });
@@ -53,7 +54,7 @@ impl Broadcast {
         if reader.is_empty() { Ok(broadcast) } else { Err(MsgPackError::TrailingBytes.into()) }
     }
 
-    /// Writes it as servers read it.
+    /// Encodes the broadcast for other servers.
     pub fn encode(&self) -> Bytes {
         let mut out = Vec::new();
         write::array(&mut out, 3);
@@ -75,27 +76,27 @@ impl Broadcast {
     }
 }
 
-/// A broadcast whose recipients are to answer, as a server asks the others for it: a request of type 7.
+/// A broadcast that collects acks from its recipients: the Redis adapter's request of type 7.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Question {
-    /// What the answers name.
+    /// The request id, which each reply repeats.
     pub id: ByteString,
-    /// How long the server waits for them, in milliseconds.
+    /// How long the requesting server waits for acks, in milliseconds.
     pub timeout_ms: u64,
-    /// What is said, and to whom.
+    /// The event and its recipients.
     pub broadcast: Broadcast,
 }
 
 impl Question {
-    /// The number of such a request.
+    /// The adapter's request type for a broadcast with acks.
     const KIND: u64 = 7;
-    /// The number of the answer of one client.
+    /// The adapter's response type for one client's ack.
     const ANSWER: u64 = 9;
 
-    /// Reads what another server asks.
+    /// Decodes a request from another server.
     ///
     /// # Errors
-    /// It is no such question, or breaks a limit.
+    /// The message is not a valid request of this type, or exceeds a limit.
     pub fn decode(message: &Bytes, limits: &DecoderLimits) -> Result<Question, DecodeError> {
         if message.len() > limits.bytes {
             return Err(DecodeError::TooLarge { limit: limits.bytes });
@@ -119,7 +120,8 @@ impl Question {
         if reader.is_empty() { Ok(question) } else { Err(MsgPackError::TrailingBytes.into()) }
     }
 
-    /// Writes what one client answered to the question `id`: the first of its arguments, as servers have it.
+    /// Encodes one client's ack as a response to request `id`. As in the Redis adapter, only the first argument is
+    /// sent.
     pub fn answer(id: &str, args: &Args) -> Bytes {
         let mut out = Vec::new();
         write::map(&mut out, 3);
@@ -134,7 +136,7 @@ impl Question {
     }
 }
 
-/// Reads who is meant; how long answers are waited for, in milliseconds.
+/// Reads the `opts` map into `broadcast`, and returns the ack timeout in milliseconds.
 fn options(reader: &mut Reader<'_>, broadcast: &mut Broadcast) -> Result<u64, MsgPackError> {
     let mut timeout = 0;
     for _ in 0..entries(reader)? {
@@ -148,7 +150,7 @@ fn options(reader: &mut Reader<'_>, broadcast: &mut Broadcast) -> Result<u64, Ms
     Ok(timeout)
 }
 
-/// The packet in the middle: its namespace and arguments.
+/// Reads the `packet` map, and returns the event's namespace and arguments.
 fn event(message: &Bytes, reader: &mut Reader<'_>, limits: &DecoderLimits) -> Result<(ByteString, Args), DecodeError> {
     let (mut kind, mut nsp, mut data) = (None, ByteString::from_static(ROOT_NAMESPACE), Args::default());
     for _ in 0..entries(reader)? {
@@ -171,7 +173,7 @@ fn event(message: &Bytes, reader: &mut Reader<'_>, limits: &DecoderLimits) -> Re
     }
 }
 
-/// How many entries a map has. Emitters write an empty one as nil, as `[]` (PHP) or as `""` (Python).
+/// Reads a map header and returns its entry count. Emitters write an empty map as nil, `[]` (PHP) or `""` (Python).
 fn entries(reader: &mut Reader<'_>) -> Result<u64, MsgPackError> {
     let token = reader.token()?;
     if let Token::Map(entries) = token {
@@ -184,7 +186,7 @@ fn is_empty(token: Token<'_>) -> bool {
     matches!(token, Token::Nil | Token::Text("") | Token::Binary([]) | Token::Array(0) | Token::Map(0))
 }
 
-/// A list of rooms. PHP writes a list with gaps as a map, and a single value is a list of one.
+/// Reads a list of rooms. A map is accepted because PHP writes sparse arrays as maps. A single value is a list of one.
 fn names(reader: &mut Reader<'_>) -> Result<Vec<ByteString>, MsgPackError> {
     let token = reader.token()?;
     if is_empty(token) {
@@ -198,7 +200,7 @@ fn names(reader: &mut Reader<'_>) -> Result<Vec<ByteString>, MsgPackError> {
     }
 }
 
-/// The next value as a name. A value that is no name, such as `undefined`, becomes the empty name, which matches no room.
+/// Reads the next value as a name. Any other value, such as `undefined`, becomes the empty name, which matches no room.
 fn next_name(reader: &mut Reader<'_>) -> Result<ByteString, MsgPackError> {
     let token = reader.token()?;
     if let Token::Array(count) = token {
@@ -209,7 +211,7 @@ fn next_name(reader: &mut Reader<'_>) -> Result<ByteString, MsgPackError> {
     Ok(name(token).unwrap_or_default())
 }
 
-/// Text, or a number as text.
+/// Converts a string or number token to text.
 fn name(token: Token<'_>) -> Result<ByteString, MsgPackError> {
     match token {
         Token::Text(name) => Ok(name.into()),
@@ -222,7 +224,7 @@ fn name(token: Token<'_>) -> Result<ByteString, MsgPackError> {
     }
 }
 
-/// Whether the broadcast is volatile, and its timeout in milliseconds.
+/// Reads the `flags` map. Returns whether the broadcast is volatile, and its timeout in milliseconds.
 fn flags(reader: &mut Reader<'_>) -> Result<(bool, u64), MsgPackError> {
     let (mut volatile, mut timeout) = (false, 0);
     for _ in 0..entries(reader)? {
@@ -316,7 +318,7 @@ mod tests {
 
     #[test]
     fn older_servers_leave_things_out() {
-        // No namespace, the type of binary events, and no flags.
+        // This message has the BINARY_EVENT type, no namespace and no flags.
         let wire = "93a16182a47479706505a46461746191a178 81a5726f6f6d73c0".replace(' ', "");
         assert_eq!(Broadcast::decode(&bytes(&wire), &LIMITS), Ok(said("a", "/", r#"["x"]"#, &[])));
     }
@@ -330,7 +332,7 @@ mod tests {
         for empty in ["c0", "a0", "90", "80"] {
             assert_eq!(rooms(empty, empty), names(&[]), "{empty}");
         }
-        // [nil], ["a", ["b"], 1.5], "a", {2: "a"}
+        // The room lists are `[nil]`, `["a", ["b"], 1.5]`, `"a"` and `{2: "a"}`.
         assert_eq!(rooms("91c0", "80"), names(&[""]));
         assert_eq!(rooms("93a16191a162cb3ff8000000000000", "80"), names(&["a", "", "1.5"]));
         assert_eq!(rooms("a161", "80"), names(&["a"]));

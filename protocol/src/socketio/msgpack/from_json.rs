@@ -1,16 +1,20 @@
-//! From arguments to msgpack values, with attachments in the places of their placeholders.
+//! Converts JSON arguments to msgpack, replacing placeholders with their attachments.
 //!
-//! Invariants: what is written is always one whole value in its shortest form, and it holds each attachment once at most,
-//! because msgpack cannot share one: a placeholder that comes again, as no client writes it, would multiply it. The text is read twice, first to count
-//! what is in each array and object, because msgpack says so in front.
+//! The text is read twice. The first pass counts the elements of each array and object, because msgpack puts the count
+//! first.
+//!
+//! Invariants:
+//! - The output is always one complete value in its shortest encoding.
+//! - Each attachment is written at most once. msgpack has no references, so a repeated placeholder, which no client
+//!   sends, would multiply the attachment's bytes.
 
 use bytes::Bytes;
 
 use super::{DEPTH_MAX, write};
 use crate::socketio::json::{self, Cursor, Placeholder, Shape};
 
-/// Appends the value of a JSON text. A text that is no JSON, is nested too deeply or names attachments that do not exist
-/// is null: no decoder gives such a one.
+/// Appends `text` as a msgpack value. Writes nil if the text is not JSON, is nested too deeply or refers to a missing
+/// attachment; decoded arguments never are.
 pub(super) fn put(out: &mut Vec<u8>, text: &str, attachments: &[Bytes]) {
     let checked = json::check(text, DEPTH_MAX).and_then(|()| json::shapes(text, attachments.len()));
     match checked {
@@ -25,9 +29,9 @@ pub(super) fn put(out: &mut Vec<u8>, text: &str, attachments: &[Bytes]) {
 struct Writer<'a> {
     out: &'a mut Vec<u8>,
     cursor: Cursor<'a>,
-    /// Of the arrays and objects that were not reached yet.
+    /// The shapes of the arrays and objects not yet written.
     shapes: std::vec::IntoIter<Shape>,
-    /// Those that were not placed yet.
+    /// The attachments; `None` for those already written.
     attachments: Vec<Option<&'a Bytes>>,
 }
 
@@ -77,7 +81,7 @@ impl Writer<'_> {
                 }
                 self.cursor.pass(length);
             }
-            // There is one shape for each.
+            // Unreachable: `json::shapes` returns one shape per array or object.
             None => write::nil(self.out),
         }
     }

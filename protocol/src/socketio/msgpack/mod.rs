@@ -1,9 +1,10 @@
-//! The msgpack form of a packet: one binary message, a map of `type`, `nsp`, and where they exist `data` and `id`
-//! (protocol.md 7; `socket.io-msgpack-parser` with notepack 2.2).
+//! The msgpack packet format of `socket.io-msgpack-parser` with notepack 2.2. A packet is one binary message: a map of
+//! `type`, `nsp`, and optionally `data` and `id`.
 //!
-//! Invariants: what `parse` gives is what the JSON codec would have given for the same packet, so nobody behind the
-//! decoder needs to know the parser; what `encode` writes, `parse` reads back as the same packet. Reading trusts no
-//! length and keeps no more than the limits allow.
+//! Invariants:
+//! - `parse` returns the same `Packet` as the JSON codec would, so later layers need not know the parser.
+//! - The output of `encode` parses to the same packet.
+//! - Parsing validates every length and allocates no more than the limits allow.
 
 mod broadcast;
 mod date;
@@ -19,10 +20,10 @@ pub use self::broadcast::{Broadcast, Question};
 use self::read::{Key, Reader, Token};
 use super::{Args, DecodeError, DecoderLimits, Packet, codec, json::DEPTH_MAX};
 
-/// Why bytes are not msgpack that we can read. The caller closes the connection.
+/// Why msgpack data failed to decode. The caller closes the connection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum MsgPackError {
-    /// The bytes end inside a value, or a length promises more than is there.
+    /// The input ends inside a value, or a length exceeds the remaining input.
     #[error("truncated msgpack")]
     Truncated,
     /// The one format byte that msgpack never uses.
@@ -31,7 +32,7 @@ pub enum MsgPackError {
     /// An extension type other than those of notepack 2.2.
     #[error("unknown msgpack extension {kind}")]
     UnknownExtension {
-        /// The type as it was sent.
+        /// The extension type that was received.
         kind: u8,
     },
     /// A string that is not UTF-8.
@@ -43,16 +44,16 @@ pub enum MsgPackError {
     /// The message is not a map.
     #[error("msgpack packet is not a map")]
     NotAMap,
-    /// The message is not what servers tell each other.
-    #[error("msgpack message is no broadcast")]
+    /// The message is not a Redis adapter broadcast.
+    #[error("msgpack message is not a broadcast")]
     NotABroadcast,
-    /// Something behind the map.
-    #[error("trailing bytes behind a msgpack packet")]
+    /// Extra bytes follow the packet.
+    #[error("trailing bytes after a msgpack packet")]
     TrailingBytes,
 }
 
-/// Reads one packet; binary arguments are slices of the message. Of a key that comes twice the last one counts, and
-/// `undefined` or `nil` is as good as no key, because some clients write those.
+/// Parses one packet. Binary arguments are slices of `message`. For a repeated key the last value wins. An `id` or
+/// `data` of `undefined` or `nil` counts as absent, because some clients write those.
 pub(super) fn parse(message: &Bytes, limits: &DecoderLimits) -> Result<Packet, DecodeError> {
     let mut reader = Reader::new(message);
     let Token::Map(entries) = reader.token()? else { return Err(MsgPackError::NotAMap.into()) };
@@ -86,7 +87,8 @@ pub(super) fn parse(message: &Bytes, limits: &DecoderLimits) -> Result<Packet, D
     Ok(packet)
 }
 
-/// The digit that the text form has for a type. There are no binary types: binary is just another value.
+/// Converts a packet type to its digit in the text form. msgpack has no binary packet types, because binary values are
+/// inline.
 fn packet_type(token: Token<'_>) -> Result<u8, DecodeError> {
     let Token::Unsigned(number @ 0..=4) = token else { return Err(DecodeError::UnknownType) };
     u8::try_from(number).map(|number| b'0' + number).map_err(|_| DecodeError::UnknownType)
@@ -94,7 +96,7 @@ fn packet_type(token: Token<'_>) -> Result<u8, DecodeError> {
 
 fn namespace(message: &Bytes, token: Token<'_>, limits: &DecoderLimits) -> Result<ByteString, DecodeError> {
     let Token::Text(name) = token else { return Err(DecodeError::BadNamespace) };
-    // A comma would end the name in the text form, and so name another one to clients with the other parser.
+    // A comma ends the namespace in the text form, so JSON clients would read a different namespace.
     if !name.starts_with('/') || name.contains(',') {
         return Err(DecodeError::BadNamespace);
     }

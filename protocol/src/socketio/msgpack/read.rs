@@ -1,24 +1,26 @@
-//! A reader of msgpack, one token at a time, with the extensions of notepack 2.2 and standard timestamps, which notepack 3
+//! A streaming msgpack reader. It supports the extensions of notepack 2.2, and the standard timestamps that notepack 3
 //! writes for dates.
 //!
-//! Invariants: nothing is copied, and nothing is believed: a length or a count that the rest of the input cannot hold is
-//! an error before anybody acts on it. Every token takes at least one byte, so reading ends with the input.
+//! Invariants:
+//! - Tokens borrow from the input.
+//! - A length or count that exceeds the remaining input is an error before the caller sees it.
+//! - Every token consumes at least one byte, so reading always terminates.
 
 use super::MsgPackError;
 
-/// The extension type of everything that notepack 2.2 adds.
+/// The extension type that notepack 2.2 uses for all its extensions.
 const NOTEPACK: u8 = 0;
-/// The extension type of timestamps: −1, as the specification of msgpack has it.
+/// The timestamp extension type: −1 in the msgpack specification.
 const TIMESTAMP: u8 = 0xFF;
 
-/// One value, or the head of one that others follow.
+/// A scalar value, or the header of an array or map.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub(super) enum Token<'a> {
     /// `nil`, and JavaScript's `undefined`.
     Nil,
     Bool(bool),
     Unsigned(u64),
-    /// Below zero.
+    /// A negative integer.
     Signed(i64),
     Float(f64),
     Text(&'a str),
@@ -26,17 +28,17 @@ pub(super) enum Token<'a> {
     Binary(&'a [u8]),
     /// Milliseconds since 1970.
     Date(i64),
-    /// That many values follow.
+    /// An array header with the number of values that follow.
     Array(u64),
-    /// That many pairs of values follow.
+    /// A map header with the number of key-value pairs that follow.
     Map(u64),
 }
 
-/// What an entry of a map is called.
+/// A map key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Key<'a> {
     Text(&'a str),
-    /// Wide enough for every integer of msgpack.
+    /// An integer key. `i128` holds every msgpack integer.
     Number(i128),
 }
 
@@ -54,7 +56,8 @@ impl<'a> Reader<'a> {
         self.rest.is_empty()
     }
 
-    /// The next token. Within a family, formats differ in the width of what follows: 1, 2, 4 or 8 bytes.
+    /// Reads the next token. The formats within a family differ in the width of the field that follows: 1, 2, 4 or 8
+    /// bytes.
     pub(super) fn token(&mut self) -> Result<Token<'a>, MsgPackError> {
         let [format] = *self.take_array()?;
         Ok(match format {
@@ -123,11 +126,11 @@ impl<'a> Reader<'a> {
         }
     }
 
-    /// Passes one whole value, however deeply it is nested, without recursion.
+    /// Skips one complete value of any depth, without recursion.
     pub(super) fn skip(&mut self) -> Result<(), MsgPackError> {
         let mut values = 1_u64;
         while values > 0 {
-            // Counts were held against the input that is left, so their sum stays far below 2^64.
+            // Each count was checked against the remaining input, so the sum cannot overflow.
             let token = self.token()?;
             if let Token::Array(count) = token {
                 values += count;
@@ -151,7 +154,7 @@ impl<'a> Reader<'a> {
         self.holds(2 * count).map(|()| Token::Map(count))
     }
 
-    /// Whether that many values can be left.
+    /// Fails unless the remaining input is long enough for that many values.
     fn holds(&self, values: u64) -> Result<(), MsgPackError> {
         if values <= self.rest.len() as u64 { Ok(()) } else { Err(MsgPackError::Truncated) }
     }
@@ -185,7 +188,8 @@ impl<'a> Reader<'a> {
     }
 }
 
-/// A date: seconds in 4 bytes; or 30 bits of nanoseconds before 34 of seconds; or nanoseconds in 4 bytes before seconds in 8.
+/// Decodes a timestamp extension: 32-bit seconds; or 30-bit nanoseconds and 34-bit seconds; or 32-bit nanoseconds and
+/// 64-bit seconds.
 fn timestamp(data: &[u8]) -> Result<Token<'static>, MsgPackError> {
     let number = |bytes: &[u8]| bytes.iter().fold(0_u64, |number, byte| number << 8 | u64::from(*byte));
     let (seconds, nanoseconds) = match data.len() {

@@ -29,7 +29,7 @@ fn ack(id: u64, json: &str) -> Packet {
     Packet::Ack { nsp: "/".into(), id, args: Args::text(json) }
 }
 
-/// An ack of the values that are written in hexadecimal behind the key `data`.
+/// Parses an ack whose `data` value is given in hexadecimal.
 fn ack_of(data: &str) -> Result<Packet, DecodeError> {
     parse(&bytes(&format!("84a47479706503a36e7370a12fa2696400a464617461{data}")), &LIMITS)
 }
@@ -93,13 +93,13 @@ fn what_clients_add_or_write_in_their_own_ways_is_understood() {
     let cases = [
         // `data: undefined`, in the order of the JavaScript client.
         ("83a47479706500a464617461d40000a36e7370a12f", connect("/", None)),
-        // `data: None` of Python.
+        // `data: None` from the Python client.
         ("83a47479706500a464617461c0a36e7370a12f", connect("/", None)),
         (
             "83a47479706500a46461746181a5746f6b656ea178a36e7370a62f61646d696e",
             connect("/admin", Some(r#"{"token":"x"}"#)),
         ),
-        // `options` of the JavaScript client.
+        // The extra `options` key of the JavaScript client.
         (
             "84a47479706502a46461746191a3666f6fa76f7074696f6e7381a8636f6d7072657373c3a36e7370a12f",
             event("/", None, r#"["foo"]"#, &[]),
@@ -113,7 +113,7 @@ fn what_clients_add_or_write_in_their_own_ways_is_understood() {
             "83a47479706502a36e7370a12fa46461746193a175d4000081a161d40000",
             event("/", None, r#"["u",null,{"a":null}]"#, &[]),
         ),
-        // An ArrayBuffer of Node.
+        // An `ArrayBuffer` from Node.js.
         (
             "83a47479706502a36e7370a12fa46461746192a162c70300010203",
             event("/", None, r#"["b",{"_placeholder":true,"num":0}]"#, &[b"\x01\x02\x03"]),
@@ -183,12 +183,12 @@ fn bad_packets_are_refused_with_their_reason() {
         ("82a47479706500a36e7370a12f00", E::MsgPack(M::TrailingBytes)),
         ("82a47479706500a36e7370a2c328", E::MsgPack(M::Utf8)),
         ("82a47479706500c0a12f", E::MsgPack(M::BadKey)),
-        // Ids.
+        // Invalid ack ids.
         ("83a47479706502a36e7370a12fa26964ff", E::AckIdOverflow),
         ("83a47479706502a36e7370a12fa26964a131", E::AckIdOverflow),
         ("83a47479706503a36e7370a12fa46461746190", E::MissingAckId),
         ("83a47479706500a36e7370a12fa2696401", E::UnexpectedAckId),
-        // Data.
+        // Invalid data.
         ("83a47479706500a36e7370a12fa46461746190", E::BadConnectData),
         ("83a47479706500a36e7370a12fa464617461c40101", E::BadConnectData),
         ("83a47479706500a36e7370a12fa46461746181a161c40101", E::BadConnectData),
@@ -229,17 +229,17 @@ fn arguments_stay_within_every_limit() {
     let nested = |depth: usize| ack_of(&format!("{}90", "91".repeat(depth - 1)));
     assert_eq!(nested(64), Ok(ack(0, &format!("{}{}", "[".repeat(64), "]".repeat(64)))));
     assert_eq!(nested(65), Err(JsonError::TooDeep { limit: 64 }.into()));
-    // A placeholder is an object: what JSON clients could not send in return is not taken from others either.
+    // A placeholder is an object and counts as one nesting level, as it would for a JSON client.
     let attached = |depth: usize| ack_of(&format!("{}c40101", "91".repeat(depth - 1)));
     assert!(attached(64).is_ok_and(|packet| Decoder::new(LIMITS).decode(packet.encode().head).is_ok()));
     assert_eq!(attached(65), Err(JsonError::TooDeep { limit: 64 }.into()));
-    // Nobody looks into a key that nobody knows, but it has to end.
+    // The value of an unknown key has no depth limit, but must be complete.
     let unknown = |inside: &str| parse(&bytes(&format!("83a47479706500a36e7370a12f00{inside}")), &LIMITS);
     assert!(unknown(&format!("{}90", "91".repeat(400))).is_ok());
     assert_eq!(unknown(&"91".repeat(400)), Err(MsgPackError::Truncated.into()));
     assert!(ack_of(&format!("9a{}", "c400".repeat(10))).is_ok());
     assert_eq!(ack_of(&format!("9b{}", "c400".repeat(11))), Err(DecodeError::TooManyAttachments { limit: 10 }));
-    // Text that grows by being escaped is counted as it will be.
+    // The size limit applies to text after JSON escaping.
     assert!(ack_of(&format!("91d996{}", "01".repeat(150))).is_ok());
     assert_eq!(ack_of(&format!("91d9c8{}", "01".repeat(200))), Err(DecodeError::TooLarge { limit: LIMITS.bytes }));
     let large = Message::Binary(Bytes::from(vec![0x80; LIMITS.bytes + 1]));
@@ -249,15 +249,18 @@ fn arguments_stay_within_every_limit() {
 #[test]
 fn a_forged_placeholder_is_no_better_than_in_json() {
     let forged = "82ac5f706c616365686f6c646572c3a36e756d";
-    // Without binary it is an object like any other.
+    // Without attachments, a forged placeholder is an ordinary object.
     let packet = ack_of(&format!("91{forged}05")).unwrap();
     assert_eq!(packet, ack(0, r#"[{"_placeholder":true,"num":5}]"#));
     assert_eq!(parse(&encode(&packet), &LIMITS), Ok(packet));
-    // Beside binary it is refused: other clients would break on a number that does not exist, or see one value twice.
+    // With attachments it is refused: other clients would fail on a missing index, or see one attachment twice.
     for wire in [format!("92c40101{forged}00"), format!("92c40101{forged}01"), format!("9181a161{forged}c40101")] {
         assert_eq!(ack_of(&wire), Err(JsonError::Placeholder.into()), "{wire}");
     }
-    assert!(ack_of("92c4010182ac5f706c616365686f6c646572c2a36e756d00").is_ok(), "one that says it is none");
+    assert!(
+        ack_of("92c4010182ac5f706c616365686f6c646572c2a36e756d00").is_ok(),
+        "`_placeholder: false` is an ordinary object"
+    );
 }
 
 #[test]
@@ -288,9 +291,9 @@ fn json_becomes_what_javascript_would_have_written() {
         ("[1.5,1e300,-0]", "93cb3ff8000000000000cb7e37e43c8800759ccb8000000000000000"),
         ("[123456789012345678901]", "91cb441ac53a7e04bcda"),
         (r#"["\u00e9\ud83d\ude00\/\"]"]"#, "91a9c3a9f09f98802f225d"),
-        // Half of a pair is no Unicode.
+        // An unpaired surrogate is replaced.
         (r#"["\ud83dx"]"#, "91aaefbfbdefbfbdefbfbd78"),
-        // What no decoder gives is null.
+        // Invalid JSON becomes nil.
         ("[", "c0"),
         ("", "c0"),
         ("nan", "c0"),
@@ -336,7 +339,7 @@ fn dates_are_those_of_javascript() {
     }
 }
 
-/// Any value in msgpack, well formed, and the depth of its nesting.
+/// Generates a well-formed msgpack value.
 fn any_value() -> impl Strategy<Value = Vec<u8>> {
     let with = |head: &'static [u8], tail: Vec<u8>| [head, tail.as_slice()].concat();
     let leaf = prop_oneof![

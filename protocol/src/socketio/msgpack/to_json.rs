@@ -1,7 +1,9 @@
-//! From msgpack values to arguments: JSON text, with binary values taken out as attachments.
+//! Converts a msgpack value to JSON arguments, extracting binary values as attachments.
 //!
-//! Invariants: the text is what `JSON.stringify` would have made of the same values, except that whole numbers keep all
-//! their digits; every placeholder beside attachments is one of ours; text and attachments stay within the limits; recursion is bounded by the limit of depth.
+//! Invariants:
+//! - The text matches `JSON.stringify` of the same value, except that integers keep all their digits.
+//! - If there are attachments, every placeholder was written by this module and not by the client.
+//! - The text and attachments stay within the limits, and the depth limit bounds the recursion.
 
 use std::io::Write as _;
 
@@ -14,7 +16,7 @@ use super::{
 };
 use crate::socketio::{Args, DecodeError, DecoderLimits, JsonError};
 
-/// Reads one value from `reader`, which reads from `message`; attachments are slices of it.
+/// Reads one value from `reader`, which must be reading `message`. Attachments are slices of `message`.
 pub(super) fn read(message: &Bytes, reader: &mut Reader<'_>, limits: &DecoderLimits) -> Result<Args, DecodeError> {
     let depth = limits.json_depth.min(DEPTH_MAX);
     let mut writer =
@@ -32,29 +34,29 @@ pub(super) fn read(message: &Bytes, reader: &mut Reader<'_>, limits: &DecoderLim
 struct Writer<'a> {
     message: &'a Bytes,
     limits: &'a DecoderLimits,
-    /// How many arrays and objects may be inside each other.
+    /// The maximum nesting depth.
     depth: usize,
     json: Vec<u8>,
     attachments: Vec<Bytes>,
     /// Bytes in `attachments`.
     attached: usize,
-    /// Whether the client wrote an object that is a placeholder where there are attachments.
+    /// Whether the input contains an object that looks like a placeholder.
     forged: bool,
 }
 
 impl Writer<'_> {
-    /// Writes the value that starts with `token`, inside `depth` others.
+    /// Writes the value that starts with `token`, at nesting level `depth`.
     fn value(&mut self, reader: &mut Reader<'_>, token: Token<'_>, depth: usize) -> Result<(), DecodeError> {
         match token {
             Token::Nil => self.put("null"),
             Token::Bool(value) => self.put(if value { "true" } else { "false" }),
             Token::Unsigned(value) => self.json(&value),
             Token::Signed(value) => self.json(&value),
-            // What is not finite is null, as JavaScript has it.
+            // NaN and infinity become null, as in JavaScript.
             Token::Float(value) => self.json(&value),
             Token::Text(text) => self.json(text),
             Token::Date(milliseconds) => self.json(&date::iso(milliseconds)),
-            // Bytes too: their placeholder is an object.
+            // Binary values count as a level too, because their placeholder is an object.
             Token::Array(_) | Token::Map(_) | Token::Binary(_) if depth == self.depth => {
                 return Err(JsonError::TooDeep { limit: self.depth }.into());
             }
@@ -93,7 +95,7 @@ impl Writer<'_> {
         }
     }
 
-    /// Keys of JSON are strings; a whole number becomes its text, as it does in JavaScript and Python.
+    /// Writes a key. JSON keys are strings, so an integer key becomes text, as in JavaScript and Python.
     fn key(&mut self, key: Key<'_>) {
         match key {
             Key::Text(text) => self.json(text),
@@ -119,7 +121,7 @@ impl Writer<'_> {
     }
 
     fn json(&mut self, value: &(impl serde::Serialize + ?Sized)) {
-        // Neither writing to a `Vec` nor a number or a string can fail.
+        // Serializing a scalar to a `Vec` cannot fail.
         let _ = serde_json::to_writer(&mut self.json, value);
     }
 }

@@ -1,6 +1,7 @@
-//! Writes single msgpack values, each in its shortest form, as notepack does.
+//! Writes msgpack values in their shortest encoding, as notepack does.
 //!
-//! Invariant: every call appends the whole head of one value. What msgpack cannot say (more than 2^32 bytes) is null.
+//! Every call appends one complete scalar or container header. Data of 2^32 bytes or more cannot be represented and is
+//! written as nil.
 
 pub(super) fn nil(out: &mut Vec<u8>) {
     out.push(0xC0);
@@ -30,7 +31,8 @@ pub(super) fn map(out: &mut Vec<u8>, count: u32) {
     length(out, count, Some((0x80, 16)), [None, Some(0xDE), Some(0xDF)]);
 }
 
-/// Appends a number of JSON: an integer if it is written as one that fits, else a float. What is no number is null.
+/// Appends a JSON number: as an integer if it is written as one and fits in 64 bits, otherwise as a float. Any other
+/// text becomes nil.
 pub(super) fn number(out: &mut Vec<u8>, text: &str) {
     if let Ok(value) = text.parse() {
         unsigned(out, value);
@@ -45,7 +47,7 @@ pub(super) fn number(out: &mut Vec<u8>, text: &str) {
     }
 }
 
-/// Appends an integer of at least zero.
+/// Appends a non-negative integer.
 pub(super) fn unsigned(out: &mut Vec<u8>, value: u64) {
     match (u8::try_from(value), u16::try_from(value), u32::try_from(value)) {
         (Ok(value), _, _) if value < 0x80 => out.push(value),
@@ -76,7 +78,8 @@ fn bytes(out: &mut Vec<u8>, data: &[u8], within: Option<(u8, u32)>, formats: [Op
     }
 }
 
-/// A length `within` a format byte (its base, and what it cannot hold any more), or behind one in 1, 2 or 4 bytes.
+/// Appends a length in its shortest form. `inline` is the base and exclusive limit of the format that holds the length
+/// in its own byte. `formats` are the format bytes for lengths of 1, 2 and 4 bytes.
 fn length(out: &mut Vec<u8>, length: u32, within: Option<(u8, u32)>, formats: [Option<u8>; 3]) {
     let [one, two, four] = formats;
     match (within, u8::try_from(length), u16::try_from(length)) {

@@ -1,4 +1,4 @@
-//! Tests of what old clients are told and say.
+//! Tests of the packet format of Socket.IO 1 and 2 clients.
 
 use proptest::prelude::*;
 

@@ -1,4 +1,4 @@
-//! Whatever a client and a driver do in whatever order, the promises of the module hold.
+//! Property test: the session's invariants hold for any sequence of client and driver actions.
 
 use proptest::prelude::*;
 
@@ -44,7 +44,7 @@ fn any_step() -> impl Strategy<Value = Step> {
     ]
 }
 
-/// The other end of a rig: what it sent, what it saw, and whether anything was against the promises.
+/// A model of the client and driver. It counts sent and received messages and checks the invariants.
 struct World {
     rig: Rig,
     open_polls: usize,
@@ -60,7 +60,7 @@ impl World {
     fn take(&mut self, step: &Step) {
         let now = self.rig.now;
         match step {
-            // A refused second poll leaves the first one waiting for its own answer.
+            // A refused second poll leaves the first poll waiting for its response.
             Step::Get => self.open_polls += usize::from(self.rig.session.handle_get(now).is_ok()),
             Step::AbortGet => {
                 self.drain();
@@ -103,7 +103,7 @@ impl World {
             assert!(!self.closed, "{output:?} after the end");
             match output {
                 Output::PollAnswer(body) => {
-                    assert!(self.open_polls > 0, "an answer to nobody");
+                    assert!(self.open_polls > 0, "a poll response without a pending poll");
                     self.open_polls -= 1;
                     assert!(!body.is_empty());
                     assert!(!body.ends_with("\x1e1"), "the close packet shares a response");
@@ -121,7 +121,7 @@ impl World {
                         self.delivered += 1;
                     }
                 }
-                Output::Message(Message::Binary(_)) => panic!("nobody sent any"),
+                Output::Message(Message::Binary(_)) => panic!("no binary message was sent"),
                 Output::Upgraded | Output::CloseWebSocket(_) => {}
                 Output::Closed(_) => self.closed = true,
             }
@@ -135,7 +135,7 @@ impl World {
         }
     }
 
-    /// Lets the session come to rest, with a client that fetches what there is.
+    /// Polls until the session has no buffered packets.
     fn settle(&mut self) {
         self.drain();
         for _ in 0..self.sent {
@@ -158,7 +158,7 @@ proptest! {
             world.take(step);
         }
         world.settle();
-        prop_assert_eq!(world.closed, world.rig.session.is_closed(), "the end is told exactly when it came");
+        prop_assert_eq!(world.closed, world.rig.session.is_closed(), "`Output::Closed` is produced exactly when the session ends");
         if world.closed || world.rig.session.transport() == Transport::WebSocket {
             prop_assert_eq!(world.open_polls, 0, "a poll is left open");
         }
@@ -168,7 +168,7 @@ proptest! {
         } else if !world.closing {
             prop_assert_eq!(world.seen, world.sent, "every message arrived");
         }
-        // Whoever closes stops listening: what was not taken by then never is.
+        // Closing drops received messages that the driver has not taken, so some may never be delivered.
         prop_assert!(world.delivered <= world.posted);
         if !world.closing {
             prop_assert_eq!(world.delivered, world.posted, "every accepted message was delivered");

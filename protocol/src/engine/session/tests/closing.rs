@@ -1,4 +1,4 @@
-//! Ends of sessions (protocol.md 6).
+//! Tests of closing a session.
 
 use super::*;
 
@@ -141,10 +141,10 @@ fn a_closing_session_ends_with_the_reason_it_was_closed_for() {
 fn a_poll_that_is_given_back_says_nothing_unless_there_is_something_to_say() {
     let mut rig = Rig::polling();
     rig.session.handle_get_released();
-    assert_eq!(rig.outputs(), [], "there is none");
+    assert_eq!(rig.outputs(), [], "no poll is pending");
     rig.get();
     rig.session.handle_get_released();
-    assert_eq!(rig.outputs(), [body("6")], "and the session goes on");
+    assert_eq!(rig.outputs(), [body("6")], "the session stays open");
     rig.get();
     rig.session.send(text("a"));
     rig.session.handle_get_released();

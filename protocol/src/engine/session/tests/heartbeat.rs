@@ -1,4 +1,4 @@
-//! The heartbeat (protocol.md 3), at 300 and 200 ms.
+//! Heartbeat tests, with a ping interval of 300 ms and a timeout of 200 ms.
 
 use super::*;
 

@@ -1,4 +1,4 @@
-//! Tests of the session, one file for each section of the protocol; the rig plays driver and client.
+//! Session tests, one file per part of the protocol. `Rig` acts as both driver and client.
 
 mod anything;
 mod closing;
@@ -14,7 +14,7 @@ use self::pace::config;
 use super::*;
 use crate::sid::SidKey;
 
-/// A session under a hand-moved clock, at the pace of the protocol suites.
+/// A session with a manual clock and the timeouts of the conformance suites.
 struct Rig {
     session: Session,
     now: Instant,
@@ -24,7 +24,7 @@ fn sid() -> Sid {
     Sid::mint(1, 2, 3, Revision::V4, [4; 12], &SidKey::new(b"test"))
 }
 
-#[expect(clippy::disallowed_methods, reason = "a start for the hand-moved clock; there is no other way to get one")]
+#[expect(clippy::disallowed_methods, reason = "the manual clock needs a starting instant")]
 fn start() -> Instant {
     Instant::now()
 }
@@ -96,7 +96,7 @@ impl Rig {
         self.session.handle_websocket_packet(text(packet), self.now);
     }
 
-    /// Lets time pass as a driver would: at each timer, not just at the end.
+    /// Advances the clock and fires each timer on the way, as a driver would.
     fn pass(&mut self, milliseconds: u64) {
         let end = self.now + Duration::from_millis(milliseconds);
         while let Some(due) = self.session.poll_timeout().filter(|due| *due <= end) {
@@ -110,7 +110,7 @@ impl Rig {
         std::iter::from_fn(|| self.session.poll_output()).collect()
     }
 
-    /// Asserts that the session is gone for good.
+    /// Asserts that the session has ended and ignores all further input.
     fn assert_gone(&mut self) {
         assert!(self.session.is_closed());
         assert_eq!(self.session.handle_get(self.now), Err(Refusal::UNKNOWN_SID));

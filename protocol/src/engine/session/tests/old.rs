@@ -1,4 +1,4 @@
-//! Sessions of old clients (protocol.md 8): what the client does there that the server does in v4, and the other bodies.
+//! Tests of Engine.IO v3 sessions: client-initiated pings and length-prefixed bodies.
 
 use super::*;
 
@@ -75,6 +75,6 @@ fn a_client_that_pings_and_never_polls_is_closed_when_its_buffer_overflows() {
     let mut rig = Rig::old(Transport::Polling);
     let pings = "1:2".repeat(8);
     let posts = (0..100_000).take_while(|_| rig.post(&pings).is_ok() && !rig.session.is_closed());
-    assert!(posts.count() < 40_000, "each answer took more room than it counted");
+    assert!(posts.count() < 40_000, "the per-packet overhead of pongs was not counted");
     assert_eq!(rig.outputs(), [Output::Closed(CloseReason::SlowConsumer)]);
 }

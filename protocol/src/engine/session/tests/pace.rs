@@ -1,5 +1,5 @@
-//! The pace of the protocol suites, for everything that drives a session under a hand-moved clock: the tests here, the
-//! golden vectors and the fuzzer, which bring `SessionConfig` from where they see it.
+//! Session settings with the timeouts of the conformance suites. The unit tests, the golden tests and the fuzzer all
+//! include this file; each must have `SessionConfig` in scope in the parent module.
 
 use std::time::Duration;
 

@@ -1,4 +1,4 @@
-//! Handshake and polling requests (protocol.md 1, 2 and 5).
+//! Tests of the handshake and of polling requests.
 
 use super::*;
 
@@ -67,7 +67,7 @@ fn an_answer_holds_no_more_packets_than_python_clients_accept() {
     let mut seen = Vec::new();
     for expected in [16, 16, 8] {
         rig.get();
-        let [Output::PollAnswer(body)] = &rig.outputs()[..] else { panic!("one answer for one poll") };
+        let [Output::PollAnswer(body)] = &rig.outputs()[..] else { panic!("expected one response per poll") };
         assert_eq!(body.split('\x1e').count(), expected);
         seen.extend(body.split('\x1e').map(|packet| packet[1..].parse::<u32>().unwrap()));
     }
@@ -82,7 +82,7 @@ fn long_responses_are_bounded_by_bytes() {
     (0..150).for_each(|_| rig.session.send(text("12345678")));
     for expected in [100, 50] {
         rig.get();
-        let [Output::PollAnswer(body)] = &rig.outputs()[..] else { panic!("one answer for one poll") };
+        let [Output::PollAnswer(body)] = &rig.outputs()[..] else { panic!("expected one response per poll") };
         assert_eq!(body.split('\x1e').count(), expected);
     }
 }
@@ -93,7 +93,7 @@ fn a_post_delivers_its_messages_in_order() {
     assert_eq!(rig.post("4a\x1ebAQID\x1e4b"), Ok(()));
     let binary = Output::Message(Message::Binary(vec![1, 2, 3].into()));
     assert_eq!(rig.outputs(), [received("a"), binary, received("b")]);
-    assert_eq!(rig.post("4c"), Ok(()), "the next POST may come");
+    assert_eq!(rig.post("4c"), Ok(()), "a further POST is accepted");
 }
 
 #[test]
@@ -179,7 +179,7 @@ fn a_client_that_never_polls_is_closed_when_its_buffer_overflows() {
     assert!(!rig.session.is_closed(), "a burst of large messages has an allowance");
     (0..6).for_each(|_| rig.session.send(text(&chunk)));
     assert_eq!(rig.outputs(), [Output::Closed(CloseReason::SlowConsumer)]);
-    assert_eq!(rig.session.buffered_bytes(), 0, "and its memory is free");
+    assert_eq!(rig.session.buffered_bytes(), 0, "the buffer is freed");
 }
 
 #[test]
@@ -189,7 +189,7 @@ fn a_buffer_of_the_smallest_messages_overflows_long_before_their_bytes_would() {
         rig.session.send(text(""));
         !rig.session.is_closed()
     });
-    assert!(sent.count() < BUFFERED_BYTES_MAX / 32, "each took more room than it counted");
+    assert!(sent.count() < BUFFERED_BYTES_MAX / 32, "the per-packet overhead was not counted");
     assert_eq!(rig.outputs(), [Output::Closed(CloseReason::SlowConsumer)]);
 }
 

@@ -1,4 +1,4 @@
-//! The switch from polling to a WebSocket (protocol.md 4).
+//! Tests of the upgrade from polling to WebSocket.
 
 use super::*;
 
@@ -36,7 +36,7 @@ fn the_probe_releases_a_waiting_poll_at_once() {
     let mut rig = Rig::polling();
     rig.get();
     rig.session.handle_websocket_opened(rig.now).unwrap();
-    assert_eq!(rig.outputs(), [], "but the WebSocket alone does not");
+    assert_eq!(rig.outputs(), [], "opening the WebSocket does not release the poll");
     rig.ws("2probe");
     assert_eq!(rig.outputs(), [probe_answer(), body("6")]);
 }
@@ -48,7 +48,7 @@ fn a_poll_after_the_probe_is_released_within_100_ms() {
     assert_eq!(rig.outputs(), [body("6")]);
     rig.get();
     rig.pass(99);
-    assert_eq!(rig.outputs(), [], "a client that polls on must not spin");
+    assert_eq!(rig.outputs(), [], "a client that keeps polling must not spin");
     rig.pass(1);
     assert_eq!(rig.outputs(), [body("6")]);
 }
@@ -61,7 +61,7 @@ fn the_release_timer_rests_while_a_poll_is_about_to_be_answered() {
     rig.get();
     rig.session.send(text("a"));
     rig.pass(250);
-    assert_eq!(rig.outputs(), [body("4a")], "and the clock did not stand still");
+    assert_eq!(rig.outputs(), [body("4a")], "the poll returns the message, not a noop");
 }
 
 #[test]

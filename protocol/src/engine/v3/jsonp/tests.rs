@@ -1,4 +1,4 @@
-//! Tests of scripts and forms: what the reference writes, and that a form gives back what engine.io-client 3 put into it.
+//! JSONP tests: scripts match the reference server, and forms written by engine.io-client 3 round-trip.
 
 use proptest::prelude::*;
 
@@ -33,7 +33,7 @@ fn line_feeds_are_escaped_and_what_looked_like_one_is_not() {
     assert_eq!(unescape(r"\\\n\n\\"), "\\\\n\n\\\\");
 }
 
-/// What engine.io-client 3 does in `polling-jsonp.js`, `doWrite`.
+/// The escaping of `doWrite` in engine.io-client 3's `polling-jsonp.js`.
 fn escape(data: &str) -> String {
     data.replace("\\n", "\\\n").replace('\n', "\\n")
 }
@@ -41,7 +41,7 @@ fn escape(data: &str) -> String {
 proptest! {
     #[test]
     fn a_form_gives_back_what_was_put_into_it(text in "([\\\\n\n]|[a-z0-9+&=%é😀]){0,40}") {
-        // Of these two the client makes the same; JSON has no bare line feeds.
+        // The client escapes these two sequences identically. That is harmless, because JSON has no raw line feeds.
         let text = text.replace("\\\n", "\\n");
         let form: String = form_urlencoded::Serializer::new(String::new()).append_pair("d", &escape(&text)).finish();
         prop_assert_eq!(read(form.as_bytes()), text);
