@@ -17,8 +17,8 @@ use protocol::{
     },
 };
 
-#[path = "../../protocol/src/engine/session/tests/pace.rs"]
-mod pace;
+#[path = "../../protocol/src/engine/session/tests/settings.rs"]
+mod settings;
 
 /// The session under test, and the state that its client and its driver would have.
 struct World {
@@ -35,7 +35,7 @@ struct World {
 impl World {
     fn new(transport: Transport, revision: Revision, now: Instant) -> World {
         let sid = Sid::mint(1, 2, 3, revision, [4; 12], &SidKey::new(b"fuzz"));
-        let session = Session::new(Arc::new(pace::config()), transport, &sid, now);
+        let session = Session::new(Arc::new(settings::config()), transport, &sid, now);
         World { session, revision, now, open_polls: 0, sent: VecDeque::new(), count: 0, closed: false }
     }
 

@@ -40,7 +40,7 @@ pub(crate) struct Budget {
 
 /// Why space is being reclaimed.
 #[derive(Clone, Copy, Debug)]
-pub(crate) enum Occasion {
+pub(crate) enum Trigger {
     /// The store is full.
     Pressure,
     /// The periodic sweep, which covers the segments that existed when it began.
@@ -130,7 +130,7 @@ impl Budget {
 
     /// The segments to reclaim next, the most profitable first. Their live records take at most the reserve, unless a single
     /// segment is larger, and never more than `free`. The logs that compaction holds in memory are bounded by the reserve too.
-    pub(crate) fn victims(&self, segments: &Segments, occasion: Occasion, free: u64) -> Vec<u64> {
+    pub(crate) fn victims(&self, segments: &Segments, trigger: Trigger, free: u64) -> Vec<u64> {
         let totals = segments.totals();
         let segment_bytes = self.segment_bytes(totals.bytes);
         let is_fragmented = segments.iter().len() as u64 > EXTRA_SEGMENTS_MAX + 4 * totals.bytes / segment_bytes;
@@ -138,9 +138,9 @@ impl Budget {
         let is_victim = |id: u64, segment: &Segment| {
             let dead = segment.bytes() - segment.live_bytes();
             let is_sparse = dead >= DEAD_BYTES_MIN && dead * DEAD_ONE_IN >= segment.bytes();
-            match occasion {
-                Occasion::Pressure => segment.live_bytes() == 0 || is_sparse,
-                Occasion::Sweep { before, now_ms } => {
+            match trigger {
+                Trigger::Pressure => segment.live_bytes() == 0 || is_sparse,
+                Trigger::Sweep { before, now_ms } => {
                     let expires_ms = segment.state().newest_ms.saturating_add(self.retention_ms);
                     let expires_soon = expires_ms > now_ms && expires_ms - now_ms <= EXPIRES_SOON_MS;
                     let is_small = is_fragmented && segment.bytes() < segment_bytes / 4;

@@ -55,8 +55,8 @@ impl Catalog {
         let db = Database::open(&dir, self.options)?;
         let mut rows = db.rows(TREE)?;
         db.close()?;
-        let is_whole = rows.remove(CHECKSUM_KEY).is_some_and(|found| found == checksum_of(&rows));
-        let checkpoint = Checkpoint::from_rows(&rows).filter(|_| is_whole);
+        let is_intact = rows.remove(CHECKSUM_KEY).is_some_and(|found| found == checksum_of(&rows));
+        let checkpoint = Checkpoint::from_rows(&rows).filter(|_| is_intact);
         checkpoint.ok_or_else(|| Fault::Damaged("the catalog has a wrong checksum or invalid rows".to_owned()))
     }
 
@@ -128,10 +128,10 @@ impl Catalog {
         Ok(db)
     }
 
-    fn delete(&self, doomed: impl Fn(&Path) -> io::Result<bool>) -> Result<(), Fault> {
+    fn delete(&self, should_delete: impl Fn(&Path) -> io::Result<bool>) -> Result<(), Fault> {
         let older = fsutil::numbered(&self.root, PREFIX)?.into_iter().filter(|(number, _)| *number <= self.last_number);
         for (_, dir) in older {
-            if doomed(&dir)? {
+            if should_delete(&dir)? {
                 fsutil::remove(&dir)?;
             }
         }

@@ -11,13 +11,13 @@ use crate::{
     disk::Disk,
     error::Fault,
     frame::{self, FileId, Header, Item},
-    index::{Place, Staged},
+    index::{RecordLocation, Staged},
 };
 
 /// The number of bytes copied per batch.
 const BATCH_BYTES: u64 = 1024 * 1024;
 
-type Live<'a> = (Header<'a>, Place);
+type Live<'a> = (Header<'a>, RecordLocation);
 
 /// Moves all live records out of `victims`, which must be sealed and not pinned. The caller then saves a checkpoint.
 pub(crate) fn compact(disk: &Disk, victims: &[u64]) -> Result<(), Fault> {
@@ -35,7 +35,7 @@ pub(crate) fn compact(disk: &Disk, victims: &[u64]) -> Result<(), Fault> {
         let mut offset = 0;
         for (ordinal, header) in (0..).zip(headers.ok_or_else(|| damaged(*id))?) {
             if !state.dead.contains(ordinal) {
-                records.push((header, Place { segment: *id, ordinal, offset }));
+                records.push((header, RecordLocation { segment: *id, ordinal, offset }));
             }
             offset += header.stored_len();
         }

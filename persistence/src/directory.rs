@@ -21,7 +21,7 @@ use crate::{
     error::Fault,
     files::{Files, SEGMENTS_DIR},
     fsutil,
-    generation::{self, Noted},
+    generation::{self, GenerationFile},
     legacy, quarantine, schema,
     sled_engine::{DEFAULT_SEGMENT_BYTES, Database, MAIN_FILE, Options},
     volume::{CATALOG_FREE_BYTES, Location, Volume},
@@ -78,7 +78,7 @@ impl Directory {
     }
 
     /// Creates the directory if necessary and takes the lock, unless it is held already.
-    fn hold(&mut self) -> Result<(), Fault> {
+    fn acquire_lock(&mut self) -> Result<(), Fault> {
         let path = self.path(LOCK_FILE);
         if self.lock.as_ref().is_some_and(|lock| is_at(lock, &path)) {
             return Ok(());
@@ -134,11 +134,11 @@ impl Directory {
         }
         fsutil::sync(&self.config.dir)?;
         fs::rename(&root, self.path(OLD_DIR))?;
-        self.settle_migration()
+        self.finish_migration()
     }
 
     /// Completes a migration that reached its swap, and deletes the remains of any other.
-    fn settle_migration(&self) -> Result<(), Fault> {
+    fn finish_migration(&self) -> Result<(), Fault> {
         let (root, next, old) = (self.path(STORE_DIR), self.path(NEXT_DIR), self.path(OLD_DIR));
         if !root.try_exists()? && old.try_exists()? && next.try_exists()? {
             fs::rename(&next, &root)?;
@@ -156,9 +156,9 @@ impl Directory {
 impl Location for Directory {
     fn attach(&mut self) -> Result<Arc<dyn Volume>, Fault> {
         self.wait_for_mount()?;
-        self.hold()?;
+        self.acquire_lock()?;
         self.mount = Some((fs::metadata(&self.config.dir)?.dev(), REMOUNT_ATTEMPTS));
-        self.settle_migration()?;
+        self.finish_migration()?;
         self.prepare()?;
         Ok(Arc::new(Files::open(&self.config.dir, &self.path(STORE_DIR), self.options())?))
     }
@@ -171,16 +171,16 @@ impl Location for Directory {
         Ok(quarantine::move_aside(&self.config.dir, &self.path(STORE_DIR), self.config.max_bytes)?)
     }
 
-    fn noted_generation(&self) -> Noted {
-        let Ok(text) = fs::read(self.path(GENERATION_FILE)) else { return Noted::Absent };
-        let noted = Noted::parse(&String::from_utf8_lossy(&text));
-        if noted == Noted::Absent {
+    fn read_generation(&self) -> GenerationFile {
+        let Ok(text) = fs::read(self.path(GENERATION_FILE)) else { return GenerationFile::Absent };
+        let recorded = GenerationFile::parse(&String::from_utf8_lossy(&text));
+        if recorded == GenerationFile::Absent {
             tracing::warn!("the generation file is damaged and is ignored");
         }
-        noted
+        recorded
     }
 
-    fn note_generation(&mut self, generation: u64) -> Result<(), Fault> {
+    fn write_generation(&mut self, generation: u64) -> Result<(), Fault> {
         Ok(fsutil::replace(&self.path(GENERATION_FILE), &generation::format(generation))?)
     }
 }

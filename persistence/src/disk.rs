@@ -23,7 +23,7 @@ use crate::{
     checkpoint::{Checkpoint, Run},
     error::Fault,
     frame::{self, FileId, Header, Item},
-    index::{Cutoff, End, Index, Place, Removal},
+    index::{Cutoff, End, Index, RecordLocation, Removal},
     signal::lock,
     volume::Volume,
     watchdog::Watchdog,
@@ -129,7 +129,7 @@ impl Disk {
     }
 
     /// Reads the checksum and body of each record, opening each file once. Nothing is verified.
-    pub(crate) fn read_stored(&self, records: &[(Header<'_>, Place)]) -> Result<Vec<Bytes>, Fault> {
+    pub(crate) fn read_stored(&self, records: &[(Header<'_>, RecordLocation)]) -> Result<Vec<Bytes>, Fault> {
         let mut by_segment: BTreeMap<u64, (Vec<usize>, Vec<_>)> = BTreeMap::new();
         for (at, (header, place)) in records.iter().enumerate() {
             let (positions, ranges) = by_segment.entry(place.segment).or_default();

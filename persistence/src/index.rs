@@ -18,7 +18,7 @@ use bytes::Bytes;
 
 use self::entries::Age;
 pub(crate) use self::{
-    entries::{Entry, Place},
+    entries::{Entry, RecordLocation},
     segments::{End, Segment, Segments, Totals},
     slot::Slot,
     staged::Staged,

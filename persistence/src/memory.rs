@@ -15,7 +15,7 @@ use crate::{
     codec::to_usize,
     error::Fault,
     frame::FileId,
-    generation::Noted,
+    generation::GenerationFile,
     signal::lock,
     volume::{Location, Overhead, Progress, Volume},
 };
@@ -96,11 +96,11 @@ impl Location for Memory {
         Ok(PathBuf::new())
     }
 
-    fn noted_generation(&self) -> Noted {
-        Noted::Absent
+    fn read_generation(&self) -> GenerationFile {
+        GenerationFile::Absent
     }
 
-    fn note_generation(&mut self, _: u64) -> Result<(), Fault> {
+    fn write_generation(&mut self, _: u64) -> Result<(), Fault> {
         Ok(())
     }
 }

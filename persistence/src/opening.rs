@@ -69,7 +69,7 @@ impl Opener {
 
     /// The generation of this run.
     pub(crate) fn generation(&mut self, now_ms: u64) -> u64 {
-        *self.generation.get_or_insert_with(|| self.location.noted_generation().next(0, now_ms))
+        *self.generation.get_or_insert_with(|| self.location.read_generation().next(0, now_ms))
     }
 
     /// Takes the data loss of the last open attempt, which is reported even if that attempt then failed.
@@ -94,7 +94,7 @@ impl Opener {
             }
             loaded => loaded?,
         };
-        let next = || self.location.noted_generation().next(run.generation, now_ms);
+        let next = || self.location.read_generation().next(run.generation, now_ms);
         let generation = self.generation.unwrap_or_else(next).max(run.generation);
         disk.expire(now_ms)?;
         let mut index = disk.index()?;
@@ -105,7 +105,7 @@ impl Opener {
         drop(index);
         self.generation = Some(generation);
         let begun =
-            disk.begin(Run { generation, clean: false }).and_then(|()| self.location.note_generation(generation));
+            disk.begin(Run { generation, clean: false }).and_then(|()| self.location.write_generation(generation));
         if let (Err(_), Some(previous)) = (&begun, &mut self.previous) {
             // The attempt may have saved a checkpoint and deleted segments that the one before lists.
             previous.checkpoint = disk.abandon().1;
@@ -135,7 +135,7 @@ impl Opener {
                     return Err(Fault::Damaged("its catalog is missing".to_owned()));
                 }
                 if !is_new {
-                    self.location.noted_generation().check(checkpoint.run.generation)?;
+                    self.location.read_generation().check(checkpoint.run.generation)?;
                 }
                 let index = recovery.load(&checkpoint, None, 0)?;
                 let meta = recovery.metas(&index)?;

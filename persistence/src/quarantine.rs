@@ -2,7 +2,7 @@
 //!
 //! Invariants:
 //! - Moving a store aside is one rename: the files are whole in one place or the other.
-//! - At most [`KEPT`] stores are kept. They count against `max_bytes`, and are deleted when history needs their space.
+//! - At most [`STORES_MAX`] stores are kept. They count against `max_bytes`, and are deleted when history needs their space.
 
 use std::{
     fs, io,
@@ -12,7 +12,7 @@ use std::{
 use crate::fsutil;
 
 const PREFIX: &str = "quarantine-";
-const KEPT: usize = 2;
+const STORES_MAX: usize = 2;
 
 /// Moves `store` to the next free `quarantine-<n>` in `dir` and returns that path. A store that is larger than `max_bytes`
 /// is deleted there at once.
@@ -20,7 +20,7 @@ pub(crate) fn move_aside(dir: &Path, store: &Path, max_bytes: u64) -> io::Result
     let number = fsutil::numbered(dir, PREFIX)?.last().map_or(1, |(newest, _)| newest.saturating_add(1));
     let path = dir.join(format!("{PREFIX}{number}"));
     fs::rename(store, &path)?;
-    while (fsutil::numbered(dir, PREFIX)?.len() > KEPT || bytes(dir) > max_bytes) && delete_oldest(dir) {}
+    while (fsutil::numbered(dir, PREFIX)?.len() > STORES_MAX || bytes(dir) > max_bytes) && delete_oldest(dir) {}
     Ok(path)
 }
 
@@ -65,7 +65,7 @@ mod tests {
     }
 
     #[test]
-    fn more_bytes_than_allowed_are_not_kept_the_oldest_go_first() {
+    fn the_oldest_stores_are_deleted_to_stay_within_max_bytes() {
         let dir = tempfile::tempdir().unwrap();
         quarantined(dir.path(), 600, 1000);
         quarantined(dir.path(), 600, 1000);

@@ -43,7 +43,7 @@ pub enum Status {
 
 /// The independent causes of [`Status::Degraded`]. The first one that applies is reported.
 #[derive(Clone, Copy, Debug)]
-pub(crate) enum Trouble {
+pub(crate) enum Degradation {
     Closed,
     /// Set from a disk failure until the writes that were queued at the reopen are durable.
     Failed,
@@ -88,7 +88,7 @@ struct State {
     unwritten_bytes: usize,
     /// Writes below this number do not wait for the commit interval.
     urgent: u64,
-    /// [`Trouble::Failed`] ends when the writes below this number are durable.
+    /// [`Degradation::Failed`] ends when the writes below this number are durable.
     recovered_at: Option<u64>,
     session: u64,
     /// Pending confirmations, each with the number of writes that were accepted before it.
@@ -97,7 +97,7 @@ struct State {
     /// For the request being served, the number of writes that were accepted before it.
     reading: Option<u64>,
     writer_waits_for_read: bool,
-    troubles: [Option<Arc<str>>; 4],
+    degradations: [Option<Arc<str>>; 4],
     stop: Option<Stop>,
 }
 
@@ -107,7 +107,7 @@ impl State {
     }
 
     fn reason(&self) -> Option<&Arc<str>> {
-        self.troubles.iter().flatten().next()
+        self.degradations.iter().flatten().next()
     }
 
     fn unwritten(&self) -> impl Iterator<Item = (u64, &Write)> {
@@ -254,7 +254,7 @@ impl Queue {
         }
         let durable = state.durable;
         if state.recovered_at.take_if(|at| *at <= durable).is_some() {
-            state.troubles[Trouble::Failed as usize] = None;
+            state.degradations[Degradation::Failed as usize] = None;
             self.degraded.store(state.reason().is_some(), Ordering::Release);
         }
         let confirmed = state.confirmations.partition_point(|(accepted, _)| *accepted <= durable);
@@ -316,9 +316,9 @@ impl Queue {
 
     /// Sets or clears one cause of degradation, and returns whether that is a change. Setting one fails all pending
     /// confirmations.
-    pub(crate) fn set_trouble(&self, trouble: Trouble, reason: Option<&dyn std::fmt::Display>) -> bool {
+    pub(crate) fn set_degraded(&self, cause: Degradation, reason: Option<&dyn std::fmt::Display>) -> bool {
         let mut state = lock(&self.state);
-        let before = std::mem::replace(&mut state.troubles[trouble as usize], reason.map(|it| it.to_string().into()));
+        let before = std::mem::replace(&mut state.degradations[cause as usize], reason.map(|it| it.to_string().into()));
         self.degraded.store(state.reason().is_some(), Ordering::Release);
         let failed = if reason.is_some() { std::mem::take(&mut state.confirmations) } else { VecDeque::new() };
         drop(state);

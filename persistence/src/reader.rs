@@ -109,20 +109,20 @@ impl Reader {
         match request {
             Request::Read(query, reply) => {
                 let reply = self.share(reply);
-                reply(self.answer(accepted, |it| it.read(&query)).inspect(|page| count_damaged(page.damaged)));
+                reply(self.execute(accepted, |it| it.read(&query)).inspect(|page| count_damaged(page.damaged)));
             }
             Request::ScanSlot(slot, after, max_bytes, reply) => {
                 let reply = self.share(reply);
-                reply(self.answer(accepted, |it| it.scan_slot(slot, after, max_bytes)).inspect(scanned));
+                reply(self.execute(accepted, |it| it.scan_slot(slot, after, max_bytes)).inspect(scanned));
             }
             Request::Scan(wanted, after, max_bytes, reply) => {
                 let reply = self.share(reply);
-                reply(self.answer(accepted, |it| it.scan(&wanted, after, max_bytes)).inspect(scanned));
+                reply(self.execute(accepted, |it| it.scan(&wanted, after, max_bytes)).inspect(scanned));
             }
         }
     }
 
-    fn answer<T>(&self, accepted: u64, read: impl FnOnce(&Reading<'_>) -> Result<T, Fault>) -> Result<T, ReadError> {
+    fn execute<T>(&self, accepted: u64, read: impl FnOnce(&Reading<'_>) -> Result<T, Fault>) -> Result<T, ReadError> {
         let queue = &self.queue;
         queue.counters.reads.fetch_add(1, Relaxed);
         let on_damage = |records: usize| {
@@ -130,12 +130,12 @@ impl Reader {
             queue.counters.losses.fetch_add(1, Relaxed);
         };
         let session = lock(&self.session).upgrade();
-        let answer = match (session, queue.status()) {
+        let result = match (session, queue.status()) {
             (Some(session), _) => {
                 let queued = &|filter: &dyn Fn(&_) -> bool| queue.unwritten(accepted, filter);
                 // The queue is rewound when a session ends, so a result is valid only if the session is still running.
-                let answer = read(&Reading { disk: session.disk(), queued, on_damage: &on_damage });
-                answer.and_then(|it| session.disk().watchdog().check().map(|()| it)).map_err(|fault| {
+                let result = read(&Reading { disk: session.disk(), queued, on_damage: &on_damage });
+                result.and_then(|it| session.disk().watchdog().check().map(|()| it)).map_err(|fault| {
                     let reason = fault.to_string().into();
                     session.end(Err(fault));
                     reason
@@ -145,7 +145,7 @@ impl Reader {
             (None, Status::Ok) => Err(Fault::Abandoned.to_string().into()),
         };
         self.end_request();
-        answer.map_err(|reason| ReadError::Failed { reason })
+        result.map_err(|reason| ReadError::Failed { reason })
     }
 
     /// After a replacement, the request that the queue tracks belongs to the next reader.

@@ -14,7 +14,7 @@ use crate::{
     disk::Disk,
     error::Fault,
     frame::{CHECKSUM_BYTES, Header},
-    index::{Entry, Index, Place, Slot},
+    index::{Entry, Index, RecordLocation, Slot},
     write::{self, Write},
 };
 
@@ -82,7 +82,7 @@ impl Overlay {
 
 #[derive(Clone, Copy)]
 enum Body<'a> {
-    Stored(Place),
+    Stored(RecordLocation),
     Queued(&'a Bytes),
 }
 
@@ -97,7 +97,7 @@ fn candidate<'a>(slot: &'a Slot, entry: &Entry) -> Candidate<'a> {
 struct Selection {
     records: Vec<Record>,
     /// Position in `records`, length and place of each body that has to be read.
-    stored: Vec<(usize, u32, Place)>,
+    stored: Vec<(usize, u32, RecordLocation)>,
     bytes: usize,
     damaged: u64,
 }
@@ -188,7 +188,7 @@ impl Reading<'_> {
         loop {
             let mut selection = Selection::default();
             let extra = select(&*self.disk.index()?, &mut selection);
-            let located = |(at, len, place): &(usize, u32, Place)| {
+            let located = |(at, len, place): &(usize, u32, RecordLocation)| {
                 (Header { len: *len, ..write::header(&selection.records[*at]) }, *place)
             };
             let wanted: Vec<_> = selection.stored.iter().map(located).collect();
@@ -203,7 +203,7 @@ impl Reading<'_> {
                 }
             };
             let broken = wanted.iter().zip(&stored).filter(|((header, _), stored)| !header.matches(stored));
-            let broken: Vec<Place> = broken.map(|((_, place), _)| *place).collect();
+            let broken: Vec<RecordLocation> = broken.map(|((_, place), _)| *place).collect();
             if broken.is_empty() {
                 for ((at, ..), stored) in selection.stored.iter().zip(stored) {
                     selection.records[*at].body = stored.slice(CHECKSUM_BYTES..);

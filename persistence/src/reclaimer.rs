@@ -5,7 +5,7 @@
 use std::time::Duration;
 
 use crate::{
-    budget::Occasion,
+    budget::Trigger,
     clock::{self, ExpiryClock},
     compaction,
     error::Fault,
@@ -38,14 +38,14 @@ pub(crate) fn run(session: &Session) -> Result<(), Fault> {
             let now_ms = expiry_clock.advance(session.now_ms(), clock::now());
             disk.check_files()?;
             disk.expire(now_ms)?;
-            sweep = Some(Occasion::Sweep { before: disk.index()?.segments().next_id(), now_ms });
+            sweep = Some(Trigger::Sweep { before: disk.index()?.segments().next_id(), now_ms });
         }
         if let Some(spare) = free.checked_sub(CATALOG_FREE_BYTES) {
             if relieve_pressure(session, spare)? {
                 continue;
             }
-            if let Some(occasion) = sweep
-                && reclaim(session, occasion, spare)?
+            if let Some(trigger) = sweep
+                && reclaim(session, trigger, spare)?
             {
                 continue;
             }
@@ -71,14 +71,14 @@ fn relieve_pressure(session: &Session, spare: u64) -> Result<bool, Fault> {
         session.queue().signals.writer.notify();
         return Ok(true);
     }
-    Ok(reclaim(session, Occasion::Pressure, spare)? || evict(session, shortfall)?)
+    Ok(reclaim(session, Trigger::Pressure, spare)? || evict(session, shortfall)?)
 }
 
 /// Compacts and deletes one round of segments. Returns false if none is worth it.
-fn reclaim(session: &Session, occasion: Occasion, spare: u64) -> Result<bool, Fault> {
+fn reclaim(session: &Session, trigger: Trigger, spare: u64) -> Result<bool, Fault> {
     let disk = session.disk();
     let mut index = disk.index()?;
-    let victims = disk.budget().victims(index.segments(), occasion, spare);
+    let victims = disk.budget().victims(index.segments(), trigger, spare);
     victims.iter().for_each(|id| index.segments_mut().seal(*id));
     drop(index);
     if victims.is_empty() {

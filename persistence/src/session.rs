@@ -14,7 +14,7 @@ use crate::{
     clock::{self, WallClock},
     disk::Disk,
     error::Fault,
-    queue::{Queue, Trouble},
+    queue::{Degradation, Queue},
     signal::lock,
     volume::WRITE_FREE_BYTES,
 };
@@ -101,10 +101,10 @@ impl Session {
         let (free, counters) = (self.disk.free_bytes()?, &self.queue.counters);
         counters.free_bytes.store(if self.disk.file_bytes()?.is_some() { free } else { 0 }, Relaxed);
         if free >= WRITE_FREE_BYTES {
-            if self.queue.set_trouble(Trouble::Full, None) {
+            if self.queue.set_degraded(Degradation::Full, None) {
                 tracing::info!("the disk has free space again");
             }
-        } else if self.queue.set_trouble(Trouble::Full, Some(&Fault::Full)) {
+        } else if self.queue.set_degraded(Degradation::Full, Some(&Fault::Full)) {
             tracing::error!(pending = self.queue.pending_messages(), "{}: nothing becomes durable", Fault::Full);
             counters.errors.fetch_add(1, Relaxed);
         }

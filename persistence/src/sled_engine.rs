@@ -200,7 +200,7 @@ fn guard<T>(call: impl FnOnce() -> sled::Result<T>) -> Result<T, Fault> {
 fn translate(error: sled::Error) -> Fault {
     match error {
         sled::Error::Io(error) if error.to_string().contains("could not acquire lock") => Fault::Busy,
-        sled::Error::Io(error) if !is_finding(&error) => Fault::Io(error),
+        sled::Error::Io(error) if !is_corruption(&error) => Fault::Io(error),
         damage @ (sled::Error::Io(_)
         | sled::Error::Corruption { .. }
         | sled::Error::CollectionNotFound(_)
@@ -209,7 +209,7 @@ fn translate(error: sled::Error) -> Fault {
     }
 }
 
-fn is_finding(error: &io::Error) -> bool {
+fn is_corruption(error: &io::Error) -> bool {
     let kinds = [ErrorKind::UnexpectedEof, ErrorKind::InvalidData, ErrorKind::InvalidInput, ErrorKind::Other];
     error.raw_os_error().is_none() && kinds.contains(&error.kind())
 }

@@ -73,8 +73,8 @@ pub(crate) struct Counters {
 impl Counters {
     pub(crate) fn commit_took(&self, time: Duration) {
         let micros = u64::try_from(time.as_micros()).unwrap_or(u64::MAX);
-        let class = COMMIT_BOUNDS_MS.iter().position(|bound| micros <= bound * 1000).unwrap_or(COMMIT_BOUNDS_MS.len());
-        self.commits[class].fetch_add(1, Relaxed);
+        let bucket = COMMIT_BOUNDS_MS.iter().position(|bound| micros <= bound * 1000).unwrap_or(COMMIT_BOUNDS_MS.len());
+        self.commits[bucket].fetch_add(1, Relaxed);
         self.commit_micros.fetch_add(micros, Relaxed);
         self.commit_max_micros.fetch_max(micros, Relaxed);
     }
@@ -91,7 +91,7 @@ impl Counters {
             live_bytes: self.live_bytes.load(Relaxed),
             disk_bytes: self.disk_bytes.load(Relaxed),
             free_bytes: self.free_bytes.load(Relaxed),
-            commits: std::array::from_fn(|class| self.commits[class].load(Relaxed)),
+            commits: std::array::from_fn(|bucket| self.commits[bucket].load(Relaxed)),
             commit_micros: self.commit_micros.load(Relaxed),
             commit_max_micros: self.commit_max_micros.load(Relaxed),
             errors: self.errors.load(Relaxed),
@@ -110,7 +110,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_commit_is_counted_in_the_class_that_holds_it() {
+    fn a_commit_is_counted_in_its_histogram_bucket() {
         let counters = Counters::default();
         [1, 1000, 1001, 900_000, 5_000_000].into_iter().for_each(|us| counters.commit_took(Duration::from_micros(us)));
         let stats = counters.snapshot();

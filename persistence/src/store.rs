@@ -35,7 +35,7 @@ use crate::{
 };
 
 /// [`Store::close`] gives up when the disk has made no progress for this many seconds.
-const CLOSE_PATIENCE_SECONDS: u32 = 10;
+const CLOSE_TIMEOUT_SECONDS: u32 = 10;
 /// The maximum size of a record body or `put_meta` value. It keeps every length on disk within 32 bits.
 const BODY_BYTES_MAX: usize = 1024 * 1024 * 1024;
 
@@ -290,7 +290,7 @@ impl Store {
             return Err(CloseError::AlreadyClosed);
         }
         let (stopped, mut idle_seconds) = (lock(&self.0.stopped), 0);
-        while idle_seconds < CLOSE_PATIENCE_SECONDS {
+        while idle_seconds < CLOSE_TIMEOUT_SECONDS {
             let before = self.0.progress.load(Relaxed);
             match stopped.recv_timeout(Duration::from_secs(1)) {
                 Ok(outcome) => return outcome,

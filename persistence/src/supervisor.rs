@@ -19,7 +19,7 @@ use crate::{
     disk::Disk,
     error::Fault,
     opening::{Loss, Opener},
-    queue::{Queue, Trouble},
+    queue::{Degradation, Queue},
     reader::Reader,
     reclaimer,
     session::Session,
@@ -74,7 +74,7 @@ impl Supervisor {
             let queue = Arc::clone(&self.queue);
             // The lock on the directory is released before `close` returns.
             drop(self);
-            queue.set_trouble(Trouble::Closed, Some(&"the store is closed"));
+            queue.set_degraded(Degradation::Closed, Some(&"the store is closed"));
             let records = queue.pending_messages();
             drop(
                 done.send(outcome.map_err(|fault| CloseError::Unwritten { records, reason: fault.to_string().into() })),
@@ -122,7 +122,7 @@ impl Supervisor {
                     return Err(Fault::Stalled(call));
                 }
                 Some((_, call)) => self.report_stall(&Fault::Stalled(call)),
-                None if queue.set_trouble(Trouble::Stalled, None) => tracing::info!("the disk responds again"),
+                None if queue.set_degraded(Degradation::Stalled, None) => tracing::info!("the disk responds again"),
                 None if queue.status() == crate::Status::Ok => self.backoff = BACKOFF_MIN,
                 None => {}
             }
@@ -152,7 +152,7 @@ impl Supervisor {
         self.reader.set_session(Weak::new());
         let Some(fault) = fault else { return };
         self.report(fault);
-        self.queue.set_trouble(Trouble::Stalled, None);
+        self.queue.set_degraded(Degradation::Stalled, None);
         // No watchdog covers a read that outlasts its session, whatever ended the session.
         if (matches!(fault, Fault::Stalled(_)) || self.reader.is_serving())
             && let Ok(reader) = Reader::spawn(Arc::clone(&self.queue))
@@ -180,11 +180,11 @@ impl Supervisor {
     fn report(&self, fault: &Fault) {
         tracing::error!(error = %fault, pending = self.queue.pending_messages(), "store failed, will reopen");
         self.queue.counters.errors.fetch_add(1, Relaxed);
-        self.queue.set_trouble(Trouble::Failed, Some(fault));
+        self.queue.set_degraded(Degradation::Failed, Some(fault));
     }
 
     fn report_stall(&self, stall: &Fault) {
-        if self.queue.set_trouble(Trouble::Stalled, Some(stall)) {
+        if self.queue.set_degraded(Degradation::Stalled, Some(stall)) {
             self.queue.counters.stalls.fetch_add(1, Relaxed);
             tracing::error!(pending = self.queue.pending_messages(), "{stall}");
         }

@@ -28,13 +28,13 @@ use crate::{
     directory::Directory,
     error::Fault,
     frame::FileId,
-    generation::Noted,
+    generation::GenerationFile,
     store::{Settings, open_at},
     volume::{Location, Overhead, Progress, Volume},
 };
 
 pub(crate) const NOW: u64 = 1_790_000_000_000;
-const PATIENCE: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 const NEVER: Duration = Duration::from_secs(3600);
 const MIB: u64 = 1 << 20;
 
@@ -74,11 +74,11 @@ impl Location for Faulty<Directory> {
     fn quarantine(&mut self) -> Result<PathBuf, Fault> {
         self.0.quarantine()
     }
-    fn noted_generation(&self) -> Noted {
-        self.0.noted_generation()
+    fn read_generation(&self) -> GenerationFile {
+        self.0.read_generation()
     }
-    fn note_generation(&mut self, generation: u64) -> Result<(), Fault> {
-        self.0.note_generation(generation)
+    fn write_generation(&mut self, generation: u64) -> Result<(), Fault> {
+        self.0.write_generation(generation)
     }
 }
 
@@ -197,7 +197,7 @@ fn query() -> Query {
 fn read(store: &Store, query: Query) -> Result<Page, ReadError> {
     let (reply, page) = mpsc::channel();
     store.read(query, move |page| reply.send(page).unwrap())?;
-    page.recv_timeout(PATIENCE).unwrap()
+    page.recv_timeout(TIMEOUT).unwrap()
 }
 
 /// The offsets of the room of [`record`].
@@ -208,7 +208,7 @@ fn offsets(store: &Store) -> Vec<u64> {
 fn scan_slot(store: &Store, slot: u16, after: u64, max_bytes: usize) -> ScanPage {
     let (reply, page) = mpsc::channel();
     store.scan_slot(slot, after.into(), max_bytes, move |page| reply.send(page).unwrap()).unwrap();
-    page.recv_timeout(PATIENCE).unwrap().unwrap()
+    page.recv_timeout(TIMEOUT).unwrap().unwrap()
 }
 
 /// All records, scanned in small pages.
@@ -217,7 +217,7 @@ pub(crate) fn everything(store: &Store) -> Vec<Record> {
     while let Some(cursor) = next {
         let (reply, page) = mpsc::channel();
         store.scan(|_| true, cursor, 30_000, move |page| reply.send(page).unwrap()).unwrap();
-        let page = page.recv_timeout(PATIENCE).unwrap().unwrap();
+        let page = page.recv_timeout(TIMEOUT).unwrap().unwrap();
         records.extend(page.records);
         next = page.next;
     }
@@ -225,18 +225,18 @@ pub(crate) fn everything(store: &Store) -> Vec<Record> {
 }
 
 fn confirmation(store: &Store) -> mpsc::Receiver<bool> {
-    let (reply, answer) = mpsc::channel();
+    let (reply, confirmed) = mpsc::channel();
     store.confirm(move |durable| reply.send(durable).unwrap());
-    answer
+    confirmed
 }
 
 fn confirm(store: &Store) -> bool {
-    confirmation(store).recv_timeout(PATIENCE).unwrap()
+    confirmation(store).recv_timeout(TIMEOUT).unwrap()
 }
 
 #[track_caller]
 fn until(condition: impl Fn() -> bool) {
-    let deadline = clock::now() + PATIENCE;
+    let deadline = clock::now() + TIMEOUT;
     while !condition() {
         assert!(clock::now() < deadline, "the condition never became true");
         thread::sleep(Duration::from_millis(2));

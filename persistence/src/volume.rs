@@ -4,7 +4,7 @@ use std::{collections::BTreeMap, io, ops::Range, path::PathBuf, sync::Arc};
 
 use bytes::Bytes;
 
-use crate::{checkpoint::Checkpoint, error::Fault, frame::FileId, generation::Noted};
+use crate::{checkpoint::Checkpoint, error::Fault, frame::FileId, generation::GenerationFile};
 
 /// The free space that the file system needs before a batch is written. It is reserved for checkpoints and compaction.
 pub(crate) const WRITE_FREE_BYTES: u64 = 32 * 1024 * 1024;
@@ -79,8 +79,8 @@ pub(crate) trait Location: Send {
     fn quarantine(&mut self) -> Result<PathBuf, Fault>;
 
     /// Reads the generation file, which is kept outside the store.
-    fn noted_generation(&self) -> Noted;
+    fn read_generation(&self) -> GenerationFile;
 
     /// Writes the generation file. The generation must already be durable in the store.
-    fn note_generation(&mut self, generation: u64) -> Result<(), Fault>;
+    fn write_generation(&mut self, generation: u64) -> Result<(), Fault>;
 }

@@ -8,7 +8,7 @@
 use std::{sync::atomic::Ordering::Relaxed, time::Duration};
 
 use crate::{
-    budget::{Demand, Occasion},
+    budget::{Demand, Trigger},
     clock,
     error::Fault,
     queue::{BATCH_BYTES, Work},
@@ -100,5 +100,5 @@ fn is_exhausted(session: &Session) -> Result<bool, Fault> {
     let (disk, index) = (session.disk(), session.disk().index()?);
     Ok(index.segments().totals().live_bytes == 0
         && !disk.has_quarantine()
-        && disk.budget().victims(index.segments(), Occasion::Pressure, u64::MAX).is_empty())
+        && disk.budget().victims(index.segments(), Trigger::Pressure, u64::MAX).is_empty())
 }

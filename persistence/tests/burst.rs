@@ -10,7 +10,7 @@ const MAX_BYTES: u64 = 16 << 20;
 
 fn check(sizes: &[usize], total: u64, percent: u64) {
     let outcome = Load { max_bytes: MAX_BYTES, total, sizes, rooms: 500 }.run();
-    assert!(outcome.most_file_bytes <= MAX_BYTES, "{outcome:?} after {:?}", outcome.writing);
+    assert!(outcome.peak_file_bytes <= MAX_BYTES, "{outcome:?} after {:?}", outcome.writing);
     assert!(outcome.retained >= MAX_BYTES * percent / 100, "{outcome:?}");
 }
 

@@ -12,12 +12,12 @@ use persistence::{Config, Cursor, Kind, Opened, Record, Store, open};
 const ROOMS: [&str; 3] = ["lobby", "news", "team:7"];
 
 #[test]
-fn a_store_of_schema_3_opens_whole() {
+fn a_store_of_schema_3_opens_without_loss() {
     check(include_str!("fixtures/schema-3.txt"));
 }
 
 #[test]
-fn a_store_of_schema_4_opens_whole() {
+fn a_store_of_schema_4_opens_without_loss() {
     check(include_str!("fixtures/schema-4.txt"));
 }
 
@@ -25,8 +25,8 @@ fn check(fixture: &str) {
     let dir = tempfile::tempdir().unwrap();
     unpack(fixture, dir.path());
     // The generation is the time at which the node started, so nothing has expired by this clock.
-    let noted = fs::read_to_string(dir.path().join("generation")).unwrap();
-    let written_ms: u64 = noted.split_whitespace().next().unwrap().parse().unwrap();
+    let recorded = fs::read_to_string(dir.path().join("generation")).unwrap();
+    let written_ms: u64 = recorded.split_whitespace().next().unwrap().parse().unwrap();
     let start = || open(Kind::Sled(Config::new(dir.path())), written_ms).unwrap();
 
     let Opened { store, generation, clean, heads, meta, quarantined } = start();

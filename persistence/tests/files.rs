@@ -33,7 +33,7 @@ fn records_metas_heads_and_the_generation_survive_a_close() {
 }
 
 #[test]
-fn a_commit_becomes_durable_without_being_asked() {
+fn an_append_becomes_durable_without_a_confirmation() {
     let dir = tempfile::tempdir().unwrap();
     let first = start(dir.path());
     first.store.append(vec![record(1, 1)]).unwrap();
@@ -108,7 +108,7 @@ fn a_short_open_timeout_does_not_quarantine_a_store() {
 }
 
 #[test]
-fn a_store_that_went_back_to_nothing_is_damaged_and_the_generation_still_rises() {
+fn an_emptied_store_is_quarantined_and_the_generation_still_rises() {
     let dir = tempfile::tempdir().unwrap();
     let files = filled(dir.path());
     fs::remove_dir_all(&files).unwrap();
@@ -125,7 +125,7 @@ fn a_quarantined_directory_stays_readable_and_only_two_are_kept() {
     for _ in 0..3 {
         fs::write(filled(dir.path()).join("db"), b"").unwrap();
         last = start(dir.path()).quarantined.unwrap();
-        until(|| open_may_follow(dir.path()));
+        until(|| is_unlocked(dir.path()));
     }
     assert_eq!(last, dir.path().join("quarantine-3"));
     assert!(last.join("db").exists() && dir.path().join("quarantine-2").exists());
@@ -200,7 +200,7 @@ fn body(n: u64) -> Bytes {
     vec![n.to_be_bytes()[7]; 800].into()
 }
 
-fn open_may_follow(dir: &Path) -> bool {
+fn is_unlocked(dir: &Path) -> bool {
     fs::File::create(dir.join("lock")).unwrap().try_lock().is_ok()
 }
 

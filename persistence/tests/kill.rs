@@ -24,16 +24,17 @@ fn a_killed_writer_keeps_a_prefix_and_loses_less_than_a_quarter_second() {
     let dir = tempfile::tempdir().unwrap();
     let (mut head, mut generation, mut in_time) = (0, 0, 0);
     for round in 0..ROUNDS {
-        let said = run_and_kill(writer(dir.path()), Duration::from_millis(350) + Duration::from_micros(7700) * round);
+        let progress =
+            run_and_kill(writer(dir.path()), Duration::from_millis(350) + Duration::from_micros(7700) * round);
         let opened = open(Kind::Sled(Config::new(dir.path())), 1).unwrap();
         assert!(!opened.clean && opened.quarantined.is_none() && opened.generation > generation);
         generation = opened.generation;
         let kept = opened.heads.as_ref().unwrap().get(&1).copied().unwrap_or(0);
-        let last = said.last().unwrap();
+        let last = progress.last().unwrap();
         assert!(kept >= head + last.durable, "kept {kept}, had {head}, and the last progress line was {last:?}");
         assert!(kept <= last.n + 1, "kept {kept} of {last:?}: more than was ever written");
         assert_eq!(numbers(&opened), (1..=kept).collect::<Vec<_>>(), "no hole");
-        let had_time = said.iter().rev().find(|it| it.at + LOSS_MAX < last.at).unwrap();
+        let had_time = progress.iter().rev().find(|it| it.at + LOSS_MAX < last.at).unwrap();
         in_time += u32::from(kept >= had_time.n);
         head = kept;
         opened.store.close().unwrap();
@@ -64,16 +65,16 @@ fn writes_until_it_is_killed() {
 /// One progress line from the writer: the last accepted offset, the number of records that this process made durable,
 /// and the time since it started.
 #[derive(Debug)]
-struct Said {
+struct Progress {
     n: u64,
     durable: u64,
     at: Duration,
 }
 
-fn said(line: &str) -> Option<Said> {
+fn parse_progress(line: &str) -> Option<Progress> {
     let mut words = line.strip_prefix("progress ")?.split(' ').map(|word| word.parse().ok());
     let mut next = || words.next().flatten();
-    Some(Said { n: next()?, durable: next()?, at: Duration::from_micros(next()?) })
+    Some(Progress { n: next()?, durable: next()?, at: Duration::from_micros(next()?) })
 }
 
 fn writer(dir: &std::path::Path) -> Child {
@@ -87,14 +88,14 @@ fn writer(dir: &std::path::Path) -> Child {
 }
 
 /// Kills the writer when it reports that it has run for `age`, and returns all its progress lines.
-fn run_and_kill(mut writer: Child, age: Duration) -> Vec<Said> {
+fn run_and_kill(mut writer: Child, age: Duration) -> Vec<Progress> {
     let lines = BufReader::new(writer.stdout.take().unwrap()).lines().map_while(Result::ok);
     let mut all = Vec::new();
-    for said in lines.filter_map(|line| said(&line)) {
-        if said.at >= age {
+    for progress in lines.filter_map(|line| parse_progress(&line)) {
+        if progress.at >= age {
             writer.kill().unwrap();
         }
-        all.push(said);
+        all.push(progress);
     }
     writer.wait().unwrap();
     all

@@ -18,7 +18,7 @@ const SIGNED: usize = 18;
 /// must also match a live session.
 const BYTES: usize = 24;
 /// Marks an Engine.IO v3 session. The flag shares the shard byte, because a node has at most 64 shards.
-const OLD: u8 = 0x80;
+const V3_FLAG: u8 = 0x80;
 /// Length of the text form; a multiple of four base64 digits, so the encoding of an id is unique.
 const CHARS: usize = 32;
 /// Domain separation label: distinguishes this key from others derived from the cluster secret.
@@ -67,8 +67,8 @@ impl Sid {
         signed[..2].copy_from_slice(&node.to_be_bytes());
         signed[2..5].copy_from_slice(&generation.to_be_bytes()[1..]);
         signed[5] = match revision {
-            Revision::V4 => shard & !OLD,
-            Revision::V3 => shard | OLD,
+            Revision::V4 => shard & !V3_FLAG,
+            Revision::V3 => shard | V3_FLAG,
         };
         signed[6..].copy_from_slice(&random);
         mac.iter_mut().zip(key.mac(signed).finalize().into_bytes()).for_each(|(to, from)| *to = from);
@@ -106,12 +106,12 @@ impl Sid {
 
     /// The shard that owns the session.
     pub fn shard(&self) -> u8 {
-        self.0[5] & !OLD
+        self.0[5] & !V3_FLAG
     }
 
     /// The session's Engine.IO revision. It is in the id so that any node that receives a request can decode it.
     pub fn revision(&self) -> Revision {
-        if self.0[5] & OLD == 0 { Revision::V4 } else { Revision::V3 }
+        if self.0[5] & V3_FLAG == 0 { Revision::V4 } else { Revision::V3 }
     }
 }
 

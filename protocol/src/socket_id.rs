@@ -17,7 +17,7 @@ const CHARS: usize = 20;
 /// Domain separation label: session ids are signed with the same key.
 const LABEL: &[u8] = b"socket";
 /// Domain separation label for socket ids derived from a legacy client's session id.
-const OLD_LABEL: &[u8] = b"old socket";
+const LEGACY_LABEL: &[u8] = b"old socket";
 
 /// Creates a socket id. `random` must come from the operating system's generator.
 pub fn mint(node: u16, shard: u8, random: [u8; 8], key: &SidKey) -> String {
@@ -40,7 +40,7 @@ pub fn own_name(sid: &Sid, namespace: &str) -> String {
 pub fn of_own_name(name: &str, key: &SidKey) -> Option<String> {
     let sid = name.rsplit_once('#').map_or(name, |(_, sid)| sid);
     let sid = Sid::parse(sid, key).ok().filter(|sid| sid.revision() == Revision::V3)?;
-    let [a, b, c, d, e, f, g, h, ..] = key.sign(&[OLD_LABEL, name.as_bytes()]);
+    let [a, b, c, d, e, f, g, h, ..] = key.sign(&[LEGACY_LABEL, name.as_bytes()]);
     Some(mint(sid.node(), sid.shard(), [a, b, c, d, e, f, g, h], key))
 }
 
@@ -70,7 +70,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_id_is_recognised_by_every_holder_of_the_key_and_by_nobody_else() {
+    fn an_id_is_recognized_only_with_the_same_key() {
         let key = SidKey::new(b"secret");
         let id = mint(3, 1, [7; 8], &key);
         assert_eq!(id.len(), 20);
@@ -79,7 +79,7 @@ mod tests {
     }
 
     #[test]
-    fn an_old_client_s_own_name_tells_its_id_to_holders_of_the_key_and_to_nobody_else() {
+    fn a_legacy_client_id_maps_to_a_socket_id_only_with_the_same_key() {
         let key = SidKey::new(b"secret");
         let sid = |revision| Sid::mint(3, 1, 9, revision, [7; 12], &key);
         let old = sid(Revision::V3);
@@ -93,7 +93,7 @@ mod tests {
     }
 
     #[test]
-    fn names_of_rooms_are_no_ids() {
+    fn room_names_are_not_ids() {
         let key = SidKey::new(b"secret");
         for name in ["", "lobby", "AAAAAAAAAAAAAAAAAAAA", "twenty characters!!!", "äääääääääääääääääääää"]
         {

@@ -31,7 +31,7 @@ pub(crate) struct Load<'a> {
 /// The measurements from one load.
 #[derive(Debug)]
 pub(crate) struct Outcome {
-    pub(crate) most_file_bytes: u64,
+    pub(crate) peak_file_bytes: u64,
     /// Bytes of bodies that could be read back.
     pub(crate) retained: u64,
     pub(crate) writing: Duration,
@@ -47,7 +47,7 @@ impl Load<'_> {
         let dir = tempfile::tempdir().unwrap();
         let start = |max_bytes| open(Kind::Sled(config(dir.path(), max_bytes)), START_MS).unwrap();
         let (store, began) = (start(self.max_bytes).store, Instant::now());
-        let (most_file_bytes, records) = thread::scope(|scope| {
+        let (peak_file_bytes, records) = thread::scope(|scope| {
             let writer = scope.spawn(|| {
                 let records = self.write(&store);
                 store.close().unwrap();
@@ -67,7 +67,7 @@ impl Load<'_> {
         assert!(again.clean && again.quarantined.is_none());
         let retained = self.verify(&again.store, records);
         again.store.close().unwrap();
-        Outcome { most_file_bytes, retained, writing }
+        Outcome { peak_file_bytes, retained, writing }
     }
 
     /// Writes as fast as the store accepts, with a marker after every eleventh record. Returns the number of records.

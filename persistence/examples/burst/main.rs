@@ -62,10 +62,10 @@ fn report(load: &Load<'_>) {
         load.sizes,
         load.max_bytes / MIB,
         u128::from(load.total) / outcome.writing.as_micros(),
-        percent(outcome.most_file_bytes),
+        percent(outcome.peak_file_bytes),
         percent(outcome.retained),
     );
-    assert!(outcome.most_file_bytes <= load.max_bytes, "the files exceeded max_bytes");
+    assert!(outcome.peak_file_bytes <= load.max_bytes, "the files exceeded max_bytes");
     assert!(outcome.retained > load.max_bytes / 2, "less than half of max_bytes holds history");
 }
 

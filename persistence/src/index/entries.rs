@@ -12,7 +12,7 @@ const CHUNK_ENTRIES: usize = 64;
 
 /// Where a record is stored.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
-pub(crate) struct Place {
+pub(crate) struct RecordLocation {
     pub(crate) segment: u64,
     /// The record's index within the segment.
     pub(crate) ordinal: u32,
@@ -29,7 +29,7 @@ pub(crate) struct Entry {
     pub(crate) time_ms: u64,
     /// Length of the body.
     pub(crate) len: u32,
-    pub(crate) place: Place,
+    pub(crate) place: RecordLocation,
 }
 
 /// The order in which retention removes records: by time, then by offset.
@@ -94,7 +94,7 @@ impl Chunk {
                 room: input.varint()?,
                 time_ms: input.delta(last.time_ms)?,
                 len: input.delta(last.len)?,
-                place: Place {
+                place: RecordLocation {
                     segment: input.delta(last.place.segment)?,
                     ordinal: input.delta(last.place.ordinal)?,
                     offset: input.delta(last.place.offset)?,
@@ -161,8 +161,8 @@ impl Entries {
     }
 
     /// Removes and returns the entries of the first `chunks` chunks that match `should_remove`.
-    pub(crate) fn remove(&mut self, chunks: usize, doomed: impl Fn(&Entry) -> bool) -> Vec<Entry> {
-        let (removed, kept): (Vec<Entry>, Vec<Entry>) = self.leading(chunks).partition(doomed);
+    pub(crate) fn remove(&mut self, chunks: usize, should_remove: impl Fn(&Entry) -> bool) -> Vec<Entry> {
+        let (removed, kept): (Vec<Entry>, Vec<Entry>) = self.leading(chunks).partition(should_remove);
         if !removed.is_empty() {
             self.replace(0..chunks.min(self.chunks.len()), &kept);
         }
@@ -227,7 +227,7 @@ mod tests {
         let mut entries = Entries::default();
         for n in 0..6400_u32 {
             let (segment, ordinal) = (u64::from(n / 17), n % 17 * 4096);
-            let place = Place { segment, ordinal, offset: u64::from(ordinal) * 204 };
+            let place = RecordLocation { segment, ordinal, offset: u64::from(ordinal) * 204 };
             let time_ms = 1_790_000_000_000 + u64::from(n) * 4000;
             assert!(entries.try_push(Entry { n: n.into(), room: n % 49, time_ms, len: 200, place }));
         }
@@ -255,9 +255,9 @@ mod tests {
                 entries.merge(late, &mut replaced);
                 [&mut replaced, &mut expected].into_iter().for_each(|list| list.sort_by_key(Entry::age));
                 prop_assert_eq!(replaced, expected);
-                let doomed = |entry: &Entry| entry.n.is_multiple_of(divisor % 9 + 1);
-                entries.remove(usize::MAX, doomed);
-                model.retain(|_, entry| !doomed(entry));
+                let should_remove = |entry: &Entry| entry.n.is_multiple_of(divisor % 9 + 1);
+                entries.remove(usize::MAX, should_remove);
+                model.retain(|_, entry| !should_remove(entry));
                 prop_assert_eq!(entries.last(), model.values().last());
             }
             let (all, room) = (model.values().copied(), room * 32);

@@ -6,7 +6,7 @@
 
 use std::collections::{BTreeMap, HashSet};
 
-use super::entries::Place;
+use super::entries::RecordLocation;
 use crate::{checkpoint::SegmentState, frame::Header};
 
 /// One segment.
@@ -67,7 +67,7 @@ pub(crate) struct Segments {
     /// The segment that takes accepted writes, and when it was created.
     head: Option<(u64, u64)>,
     /// Live records whose body failed its checksum.
-    damaged: HashSet<Place>,
+    damaged: HashSet<RecordLocation>,
 }
 
 impl Segments {
@@ -148,9 +148,9 @@ impl Segments {
     }
 
     /// Counts a live record at the end of a segment.
-    pub(super) fn add_record(&mut self, id: u64, header: &Header<'_>) -> Place {
+    pub(super) fn add_record(&mut self, id: u64, header: &Header<'_>) -> RecordLocation {
         let (segment, size) = (self.all.entry(id).or_default(), header.size());
-        let place = Place { segment: id, ordinal: segment.records, offset: segment.state.bodies_len };
+        let place = RecordLocation { segment: id, ordinal: segment.records, offset: segment.state.bodies_len };
         segment.records += 1;
         segment.live_bytes += size;
         segment.state.bodies_len += header.stored_len();
@@ -161,7 +161,7 @@ impl Segments {
         place
     }
 
-    pub(super) fn mark_dead(&mut self, place: Place, header: &Header<'_>) {
+    pub(super) fn mark_dead(&mut self, place: RecordLocation, header: &Header<'_>) {
         let Some(segment) = self.all.get_mut(&place.segment) else { return };
         let size = header.size();
         segment.state.dead.insert(place.ordinal);
@@ -172,16 +172,16 @@ impl Segments {
         }
     }
 
-    pub(crate) fn is_live(&self, place: Place) -> bool {
+    pub(crate) fn is_live(&self, place: RecordLocation) -> bool {
         self.get(place.segment).is_some_and(|segment| !segment.state.dead.contains(place.ordinal))
     }
 
     /// Notes that a record failed its checksum. Returns false if that was known or the record is no longer live.
-    pub(crate) fn mark_damaged(&mut self, place: Place) -> bool {
+    pub(crate) fn mark_damaged(&mut self, place: RecordLocation) -> bool {
         self.is_live(place) && self.damaged.insert(place)
     }
 
-    pub(crate) fn damaged(&self) -> &HashSet<Place> {
+    pub(crate) fn damaged(&self) -> &HashSet<RecordLocation> {
         &self.damaged
     }
 

@@ -6,7 +6,7 @@
 
 use super::{
     Removal,
-    entries::{Age, Entries, Entry, Place},
+    entries::{Age, Entries, Entry, RecordLocation},
     rooms::Rooms,
     segments::Segments,
 };
@@ -56,7 +56,7 @@ impl Slot {
         Header { slot: self.number, room, n: entry.n, time_ms: entry.time_ms, len: entry.len }
     }
 
-    pub(crate) fn meta(&self) -> Option<(Header<'static>, Place)> {
+    pub(crate) fn meta(&self) -> Option<(Header<'static>, RecordLocation)> {
         let Entry { n, time_ms, len, place, .. } = self.meta?;
         Some((Header { slot: self.number, room: &[], n, time_ms, len }, place))
     }
@@ -68,7 +68,12 @@ impl Slot {
 
     /// Adds a record. If it is out of order, its entry is returned and must be passed to [`Slot::merge`] before any other
     /// change: merging many at once is much cheaper than inserting each.
-    pub(super) fn insert(&mut self, header: &Header<'_>, place: Place, segments: &mut Segments) -> Option<Entry> {
+    pub(super) fn insert(
+        &mut self,
+        header: &Header<'_>,
+        place: RecordLocation,
+        segments: &mut Segments,
+    ) -> Option<Entry> {
         let entry = |room| Entry { n: header.n, room, time_ms: header.time_ms, len: header.len, place };
         if header.room.is_empty() {
             self.remove_meta(segments);
@@ -104,8 +109,8 @@ impl Slot {
         }
     }
 
-    pub(super) fn remove(&mut self, doomed: impl Fn(&Entry) -> bool, segments: &mut Segments) {
-        let removed = self.entries.remove(usize::MAX, doomed);
+    pub(super) fn remove(&mut self, should_remove: impl Fn(&Entry) -> bool, segments: &mut Segments) {
+        let removed = self.entries.remove(usize::MAX, should_remove);
         self.release(&removed, segments);
     }
 

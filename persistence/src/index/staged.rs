@@ -3,14 +3,14 @@
 //! In a segment the slots are interleaved. Inserting in that order misses the processor's cache several times per record,
 //! which would dominate the time of an open.
 
-use super::entries::Place;
+use super::entries::RecordLocation;
 use crate::{codec::to_usize, frame::Header};
 
 /// The size at which staged records are inserted: about a hundred records for each of 4096 slots.
 const FULL_BYTES: usize = 24 * 1024 * 1024;
 
 /// A header without its room key, the record's location, and the start and end of the room key in `keys`.
-type Record = (Header<'static>, Place, u32, u32);
+type Record = (Header<'static>, RecordLocation, u32, u32);
 
 /// Live records in the order of their segments.
 #[derive(Debug, Default)]
@@ -24,7 +24,7 @@ impl Staged {
         self.records.len() * size_of::<Record>() + self.keys.len() >= FULL_BYTES
     }
 
-    pub(super) fn push(&mut self, header: &Header<'_>, place: Place) {
+    pub(super) fn push(&mut self, header: &Header<'_>, place: RecordLocation) {
         // The keys of one segment and of `FULL_BYTES` are far below 4 GiB.
         let position = |keys: &[u8]| u32::try_from(keys.len()).unwrap_or(u32::MAX);
         let start = position(&self.keys);
@@ -33,7 +33,10 @@ impl Staged {
     }
 
     /// Passes the records of each slot to `insert`, and clears the buffer.
-    pub(super) fn drain(&mut self, mut insert: impl FnMut(u16, &mut dyn Iterator<Item = (Header<'_>, Place)>)) {
+    pub(super) fn drain(
+        &mut self,
+        mut insert: impl FnMut(u16, &mut dyn Iterator<Item = (Header<'_>, RecordLocation)>),
+    ) {
         let mut order: Vec<u64> = (0..).zip(&self.records).map(|(at, it)| u64::from(it.0.slot) << 32 | at).collect();
         order.sort_unstable();
         let (mut records, mut keys) = (Vec::new(), Vec::new());

@@ -77,7 +77,7 @@ fn open(dir: &Path) -> Result<Opened, OpenError> {
     crate::open(Kind::Sled(Config::new(dir)), NOW)
 }
 
-fn assert_whole(dir: &Path) {
+fn assert_migrated(dir: &Path) {
     let Opened { store, generation, clean, heads, meta, quarantined } = open(dir).unwrap();
     assert_eq!((generation, clean, quarantined), (GENERATION + 1, true, None));
     assert_eq!((heads, meta), (Some([(1, BLOCKS), (9, 77)].into()), [(1, Bytes::from("epoch"))].into()));
@@ -91,7 +91,7 @@ fn assert_whole(dir: &Path) {
 #[test]
 fn schemas_2_and_3_are_migrated_with_their_epochs() {
     for schema in [2_u64, 3] {
-        assert_whole(old_store(|rows| drop(rows.insert(b"schema".into(), schema.to_be_bytes().into())), 0).path());
+        assert_migrated(old_store(|rows| drop(rows.insert(b"schema".into(), schema.to_be_bytes().into())), 0).path());
     }
 }
 
@@ -114,7 +114,7 @@ fn a_migration_survives_a_crash_at_each_of_its_steps() {
         if step == "new one renamed" {
             fs::rename(new, root).unwrap();
         }
-        assert_whole(dir.path());
+        assert_migrated(dir.path());
     }
 }
 
@@ -151,14 +151,14 @@ fn a_flipped_digit_in_the_old_generation_file_costs_nothing() {
     for wrong in [GENERATION + 8_000_000_000_000, GENERATION + 4, GENERATION - 4] {
         let dir = old_store(|_| (), 0);
         fs::write(dir.path().join("generation"), format!("{wrong}\n")).unwrap();
-        assert_whole(dir.path());
+        assert_migrated(dir.path());
     }
 }
 
 #[test]
 fn older_versions_find_a_newer_schema_and_this_one_refuses_a_newer_one() {
     let dir = old_store(|_| (), 0);
-    assert_whole(dir.path());
+    assert_migrated(dir.path());
     for (written, is_refused) in [(schema::SCHEMA, false), (schema::SCHEMA + 1, true)] {
         let db = Database::open(&dir.path().join("history"), OPTIONS).unwrap();
         assert_eq!(db.rows(schema::TREE).unwrap()[schema::KEY], schema::SCHEMA.to_be_bytes());

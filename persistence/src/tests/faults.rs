@@ -93,7 +93,7 @@ fn confirmations_do_not_wait_for_the_interval_and_share_syncs() {
     until(|| rig.is_blocked() && store.stats().live_bytes == (1..=200).map(size).sum());
     assert!(confirmations[0].try_recv().is_err());
     drop(stuck);
-    assert!(confirmations.iter().all(|answer| answer.recv_timeout(PATIENCE).unwrap()));
+    assert!(confirmations.iter().all(|confirmed| confirmed.recv_timeout(TIMEOUT).unwrap()));
     assert!(store.stats().commits.iter().sum::<u64>() <= 2);
     store.close().unwrap();
     assert!(!confirm(&store));
@@ -293,7 +293,7 @@ fn a_read_that_blocks_or_panics_gets_a_failure_as_its_reply() {
     until(|| store.queued_bytes() == 0);
     let (reply, page) = mpsc::channel();
     store.scan(|_| panic!("a faulty filter"), Cursor::default(), 999, move |page| reply.send(page).unwrap()).unwrap();
-    assert!(matches!(page.recv_timeout(PATIENCE), Ok(Err(ReadError::Failed { .. }))));
+    assert!(matches!(page.recv_timeout(TIMEOUT), Ok(Err(ReadError::Failed { .. }))));
 
     let _stuck = rig.block("read");
     assert!(matches!(read(&store, query()), Err(ReadError::Failed { .. })));

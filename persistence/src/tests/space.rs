@@ -3,7 +3,7 @@
 
 use super::*;
 use crate::{
-    budget::{Demand, Occasion},
+    budget::{Demand, Trigger},
     checkpoint::Run,
     compaction,
     disk::Disk,
@@ -213,7 +213,7 @@ fn a_round_of_compaction_reads_a_bounded_amount_and_frees_its_space_in_one_step(
     let rig = Rig::new();
     let disk = sparse_disk(&rig);
     let used = || disk.space().unwrap().shortfall(Demand { bytes: MAX_BYTES, meta_bytes: 0 });
-    let victims = disk.budget().victims(disk.index().unwrap().segments(), Occasion::Pressure, u64::MAX);
+    let victims = disk.budget().victims(disk.index().unwrap().segments(), Trigger::Pressure, u64::MAX);
     compaction::compact(&disk, &victims).unwrap();
     assert!(victims.len() > 2 && rig.faults.bytes_read.load(SeqCst) <= disk.budget().reserve() + 1000);
 

@@ -32,7 +32,7 @@ fn encoded(packet: &Packet) -> String {
 }
 
 #[test]
-fn packets_have_the_texts_of_the_specification() {
+fn packets_match_the_specification() {
     let text = |text: &str| Packet::Message(Message::Text(text.into()));
     let binary = |data: &'static [u8]| Packet::Message(Message::Binary(data.into()));
     let cases = [
@@ -65,7 +65,7 @@ fn unpadded_base64_is_accepted() {
 }
 
 #[test]
-fn what_is_no_packet_is_refused() {
+fn invalid_packets_are_refused() {
     let cases = [
         ("", PacketError::Empty),
         ("7", PacketError::UnknownType),
@@ -89,7 +89,7 @@ fn what_is_no_packet_is_refused() {
 }
 
 #[test]
-fn a_decoded_text_is_a_slice_of_what_arrived() {
+fn decoded_text_is_a_slice_of_the_input() {
     let wire = ByteString::from("4hello");
     let Ok(Packet::Message(Message::Text(text))) = Packet::decode_text(&wire) else { panic!("no text") };
     assert_eq!(text.as_ptr(), wire[1..].as_ptr());
@@ -97,7 +97,7 @@ fn a_decoded_text_is_a_slice_of_what_arrived() {
 
 proptest! {
     #[test]
-    fn packets_survive_the_wire(packet in any_packet()) {
+    fn packets_round_trip(packet in any_packet()) {
         prop_assert_eq!(Packet::decode_text(&encoded(&packet).into()), Ok(packet));
     }
 

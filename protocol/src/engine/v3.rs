@@ -45,13 +45,13 @@ pub fn decode(body: Bytes, limits: Limits) -> Result<Vec<Packet>, PayloadError> 
     let body = if body.first() == Some(&b'd') { jsonp::read(&body).into_bytes() } else { body };
     match body.first() {
         None => Err(PacketError::Empty.into()),
-        Some(&(TEXT | BINARY)) => decode_row(body, limits, next_of_bytes),
-        Some(_) => decode_row(body, limits, next_of_text),
+        Some(&(TEXT | BINARY)) => decode_packets(body, limits, next_in_binary_body),
+        Some(_) => decode_packets(body, limits, next_in_text_body),
     }
 }
 
 /// Decodes consecutive length-prefixed packets. Empty packets are skipped, as in the reference server.
-fn decode_row(
+fn decode_packets(
     mut rest: Bytes,
     limits: Limits,
     next: fn(&mut Bytes) -> Result<Option<Message>, PayloadError>,
@@ -70,15 +70,15 @@ fn decode_row(
     Ok(packets)
 }
 
-fn next_of_text(rest: &mut Bytes) -> Result<Option<Message>, PayloadError> {
+fn next_in_text_body(rest: &mut Bytes) -> Result<Option<Message>, PayloadError> {
     let digits = rest.iter().take(DIGITS_MAX + 1).position(|byte| *byte == b':').ok_or(PayloadError::Length)?;
     let digits = rest.split_to(digits + 1);
     let units = length(digits[..digits.len() - 1].iter().map(|digit| digit.wrapping_sub(b'0')))?;
-    let bytes = bytes_of(rest, units).ok_or(PayloadError::Length)?;
+    let bytes = utf16_prefix_len(rest, units).ok_or(PayloadError::Length)?;
     text(rest.split_to(bytes))
 }
 
-fn next_of_bytes(rest: &mut Bytes) -> Result<Option<Message>, PayloadError> {
+fn next_in_binary_body(rest: &mut Bytes) -> Result<Option<Message>, PayloadError> {
     let kind = rest.split_to(1)[0];
     let digits =
         rest.iter().take(DIGITS_MAX + 1).position(|byte| *byte == END_OF_LENGTH).ok_or(PayloadError::Length)?;
@@ -113,7 +113,7 @@ fn length(digits: impl ExactSizeIterator<Item = u8>) -> Result<usize, PayloadErr
 
 /// The byte length of the first `units` UTF-16 code units of UTF-8 `text`. A four-byte sequence is two units; any other
 /// is one. `None` if the text is too short or the length would split a character. UTF-8 is validated later.
-fn bytes_of(text: &[u8], units: usize) -> Option<usize> {
+fn utf16_prefix_len(text: &[u8], units: usize) -> Option<usize> {
     let (mut seen, mut at) = (0, 0);
     while seen < units {
         let (bytes, size) = match text.get(at)? {

@@ -70,12 +70,12 @@ pub(super) fn build(
 }
 
 /// Whether `text`, a packet encoded by this module, is an event without an ack id.
-pub(super) fn is_statement(text: &str) -> bool {
-    text.starts_with([char::from(EVENT), char::from(BINARY_EVENT)]) && behind_namespace(text).starts_with('[')
+pub(super) fn is_event_without_ack(text: &str) -> bool {
+    text.starts_with([char::from(EVENT), char::from(BINARY_EVENT)]) && after_namespace(text).starts_with('[')
 }
 
 /// The part after the namespace (ack id and JSON) of a packet encoded by this module.
-pub(super) fn behind_namespace(text: &str) -> &str {
+pub(super) fn after_namespace(text: &str) -> &str {
     let rest = match text.as_bytes().first().copied() {
         Some(BINARY_EVENT | BINARY_ACK) => text.split_once('-').map_or("", |(_, rest)| rest),
         Some(_) => text.split_at_checked(1).map_or("", |(_, rest)| rest),

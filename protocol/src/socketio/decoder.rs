@@ -9,7 +9,7 @@ use std::fmt;
 
 use bytestring::ByteString;
 
-use super::{JsonError, MsgPackError, Packet, Parser, ROOT_NAMESPACE, codec, json, msgpack, old};
+use super::{JsonError, MsgPackError, Packet, Parser, ROOT_NAMESPACE, codec, json, legacy, msgpack};
 use crate::engine::Message;
 
 /// Limits on the packets that a client sends.
@@ -75,7 +75,7 @@ impl Decoder {
     /// namespace implicitly, so the equivalent CONNECT packet is returned too.
     pub fn for_old(query: &str, limits: DecoderLimits) -> (Decoder, Packet) {
         let decoder = Decoder { query: query.into(), ..Decoder::for_parser(Parser::Old, limits) };
-        (decoder, Packet::Connect { nsp: ByteString::from_static(ROOT_NAMESPACE), auth: old::auth(query, "") })
+        (decoder, Packet::Connect { nsp: ByteString::from_static(ROOT_NAMESPACE), auth: legacy::auth(query, "") })
     }
 
     /// The client's parser, which also applies to packets sent to it. JSON until the first message arrives.
@@ -109,7 +109,7 @@ impl Decoder {
             (None, Message::Text(text)) => {
                 let (mut packet, missing) = codec::parse(&text, &self.limits)?;
                 if let (Some(Parser::Old), Packet::Connect { auth, .. }) = (self.parser, &mut packet) {
-                    *auth = old::auth(&self.query, old::query_of(&text));
+                    *auth = legacy::auth(&self.query, legacy::query_of(&text));
                 }
                 if missing == 0 {
                     return Ok(Some(packet));

@@ -7,7 +7,7 @@
 use bytes::Bytes;
 use bytestring::ByteString;
 
-use super::{DecodeError, Decoder, DecoderLimits, Packet, codec, msgpack, old};
+use super::{DecodeError, Decoder, DecoderLimits, Packet, codec, legacy, msgpack};
 use crate::engine::{
     Message,
     frame::{self, FrameError},
@@ -34,7 +34,7 @@ impl Parser {
     pub fn polled(self, frame: Message) -> Message {
         match self {
             Parser::Json | Parser::MsgPack => frame,
-            Parser::Old => old::polled(frame),
+            Parser::Old => legacy::polled(frame),
         }
     }
 }
@@ -79,7 +79,7 @@ impl Packet {
         match parser {
             Parser::Json => codec::encode(self),
             Parser::MsgPack => Encoded { head: Message::Binary(msgpack::encode(self)), attachments: Vec::new() },
-            Parser::Old => old::encode(self),
+            Parser::Old => legacy::encode(self),
         }
     }
 }
@@ -91,7 +91,7 @@ impl Packet {
 /// The bytes are not valid frames of JSON packets. Nothing should be sent.
 pub fn transcode(frames: &Bytes, parser: Parser) -> Result<Bytes, TranscodeError> {
     if parser == Parser::Old {
-        return Ok(old::transcode(frames)?);
+        return Ok(legacy::transcode(frames)?);
     }
     let mut decoder = Decoder::for_parser(Parser::Json, DecoderLimits::NONE);
     let mut out = Vec::new();
@@ -122,7 +122,7 @@ impl OpenEvent {
         let mut messages = frame::messages(frames);
         let Some(Ok(Message::Text(text))) = messages.next() else { return None };
         let rest = frames.slice(frames.len() - messages.remaining()..);
-        codec::is_statement(&text).then_some(())?;
+        codec::is_event_without_ack(&text).then_some(())?;
         let head = text.trim_ascii_end().strip_suffix(']')?;
         Some(OpenEvent { head: text.slice_ref(head), rest })
     }

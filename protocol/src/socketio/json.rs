@@ -258,7 +258,7 @@ impl<'a> Cursor<'a> {
             [b'"', tail @ ..] => 1 + string_end(tail),
             bytes => scalar_end(bytes),
         };
-        self.pass(self.rest.ceil_char_boundary(end.max(1)))
+        self.advance(self.rest.ceil_char_boundary(end.max(1)))
     }
 
     /// Consumes `token` if it is next.
@@ -270,7 +270,7 @@ impl<'a> Cursor<'a> {
     }
 
     /// Consumes `length` bytes, which must end on a character boundary.
-    pub(super) fn pass(&mut self, length: usize) -> &'a str {
+    pub(super) fn advance(&mut self, length: usize) -> &'a str {
         let (passed, rest) = self.rest.split_at_checked(length).unwrap_or((self.rest, ""));
         self.rest = rest;
         passed

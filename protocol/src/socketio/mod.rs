@@ -10,8 +10,8 @@ mod codec;
 mod decoder;
 mod encoded;
 mod json;
+mod legacy;
 mod msgpack;
-mod old;
 
 use std::borrow::Cow;
 
@@ -88,7 +88,7 @@ impl Args {
         let mut cursor = json::Cursor::new(&self.json);
         cursor.eat("[");
         cursor.scalar();
-        cursor.eat(",").then(|| cursor.pass(usize::MAX).trim_ascii_start())
+        cursor.eat(",").then(|| cursor.advance(usize::MAX).trim_ascii_start())
     }
 }
 

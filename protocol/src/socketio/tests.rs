@@ -36,7 +36,7 @@ fn connect(nsp: &str, auth: Option<&str>) -> Packet {
 }
 
 #[test]
-fn packets_have_the_texts_of_the_specification() {
+fn packets_match_the_specification() {
     let error = |nsp: &str, data: &str| Packet::ConnectError { nsp: nsp.into(), data: Some(data.into()) };
     let cases = [
         ("0", connect("/", None)),
@@ -80,7 +80,7 @@ fn spellings_that_only_some_clients_use_are_understood() {
 }
 
 #[test]
-fn binary_packets_are_put_back_together() {
+fn binary_packets_are_reassembled() {
     let mut decoder = Decoder::new(LIMITS);
     let header = r#"52-/admin,7["up",{"_placeholder":true,"num":0},{"_placeholder":true,"num":1}]"#;
     assert_eq!(decoder.decode(Message::Text(header.into())), Ok(None));
@@ -96,7 +96,7 @@ fn binary_packets_are_put_back_together() {
 }
 
 #[test]
-fn binary_acks_are_put_back_together() {
+fn binary_acks_are_reassembled() {
     let mut decoder = Decoder::new(LIMITS);
     let header = r#"61-15[{"_placeholder":true,"num":0}]"#;
     assert_eq!(decoder.decode(Message::Text(header.into())), Ok(None));
@@ -234,7 +234,7 @@ fn the_first_message_decides_the_parser() {
 }
 
 #[test]
-fn what_a_room_shares_can_be_had_for_the_other_parser() {
+fn json_frames_transcode_to_msgpack() {
     let args = args_with("up", vec![Bytes::from_static(b"one")]);
     let packets = [event("/a", None, "[\"x\"]"), Packet::Event { nsp: "/a".into(), id: Some(3), args }];
     let frames = |parser| {
@@ -264,7 +264,7 @@ fn decoded_parts_are_slices_of_the_message() {
 }
 
 #[test]
-fn arguments_are_taken_apart_without_a_value() {
+fn arguments_are_split_into_raw_elements() {
     let args = Args::text(r#" [ "a\tb" , {"x": [1, 2]},null ] "#);
     assert_eq!(args.event_name(), Ok("a\tb".into()));
     let elements: Vec<_> = args.elements().unwrap().iter().map(|element| element.get()).collect();
@@ -277,7 +277,7 @@ fn arguments_are_taken_apart_without_a_value() {
 }
 
 #[test]
-fn an_event_is_encoded_from_parts_and_framed_for_everybody() {
+fn an_event_is_encoded_from_parts_and_framed() {
     let attachments = [Bytes::from_static(b"x")];
     let encoded = encode_event("/a", Some(3), &[b"[\"ev\",", b"1", b"]"], &attachments);
     assert_eq!(text_of(&encoded), r#"51-/a,3["ev",1]"#);
@@ -324,7 +324,7 @@ pub(super) fn any_packet() -> impl Strategy<Value = Packet> {
 
 proptest! {
     #[test]
-    fn packets_survive_the_wire_one_after_another(packets in proptest::collection::vec(any_packet(), 1..6)) {
+    fn consecutive_packets_round_trip(packets in proptest::collection::vec(any_packet(), 1..6)) {
         let mut decoder = Decoder::new(DecoderLimits { bytes: 1 << 20, ..LIMITS });
         let messages = packets.iter().flat_map(|packet| packet.encode().messages().collect::<Vec<_>>());
         let decoded: Result<Vec<_>, _> = messages.filter_map(|message| decoder.decode(message).transpose()).collect();

@@ -102,7 +102,7 @@ fn the_masked_hello_of_rfc_6455_has_its_bytes() {
 
 /// RFC 6455, 5.2: lengths up to 125 are in the second byte; 126 introduces a 16-bit length and 127 a 64-bit length.
 #[test]
-fn lengths_of_frames_take_the_room_that_rfc_6455_gives_them() {
+fn frame_lengths_are_encoded_as_in_rfc_6455() {
     let vectors = [(125, "82 7d"), (126, "82 7e 007e"), (65_535, "82 7e ffff"), (65_536, "82 7f 0000000000010000")];
     for (length, head) in vectors {
         let mut written = Vec::new();

@@ -14,8 +14,8 @@ use protocol::{
 
 use super::{LIMITS, ack, connect, event};
 
-#[path = "../../src/engine/session/tests/pace.rs"]
-mod pace;
+#[path = "../../src/engine/session/tests/settings.rs"]
+mod settings;
 
 struct Rig {
     session: Session,
@@ -36,18 +36,18 @@ impl Rig {
 
     /// A polling session whose first GET was answered.
     fn polling() -> Rig {
-        let mut rig = Rig::open(Transport::Polling, pace::config());
-        assert!(rig.get().is_some_and(|answer| answer.starts_with("0{")));
+        let mut rig = Rig::open(Transport::Polling, settings::config());
+        assert!(rig.get().is_some_and(|response| response.starts_with("0{")));
         rig
     }
 
     /// Sends a GET, and returns the response if it is immediate.
     fn get(&mut self) -> Option<String> {
         self.session.handle_get(self.now).unwrap();
-        self.answer()
+        self.response()
     }
 
-    fn answer(&mut self) -> Option<String> {
+    fn response(&mut self) -> Option<String> {
         self.outputs()
             .into_iter()
             .find_map(|output| if let Output::PollAnswer(body) = output { Some(body.to_string()) } else { None })
@@ -61,7 +61,7 @@ impl Rig {
     }
 
     /// Sends a WebSocket frame from the client, and returns the decoded Socket.IO packets.
-    fn say(&mut self, text: &str) -> Vec<Packet> {
+    fn client_frame(&mut self, text: &str) -> Vec<Packet> {
         self.session.handle_websocket_packet(Message::Text(text.into()), self.now);
         self.received()
     }
@@ -98,7 +98,7 @@ impl Rig {
         std::iter::from_fn(|| self.session.poll_output()).collect()
     }
 
-    fn pass(&mut self, milliseconds: u64) {
+    fn advance(&mut self, milliseconds: u64) {
         self.now += Duration::from_millis(milliseconds);
         self.session.handle_timeout(self.now);
     }
@@ -111,7 +111,7 @@ fn the_handshake_is_the_example_with_our_own_id() {
         ping_interval: Duration::from_secs(25),
         ping_timeout: Duration::from_secs(20),
         max_payload: 1_000_000,
-        ..pace::config()
+        ..settings::config()
     };
     let expected = |upgrades: &str| {
         format!(
@@ -128,21 +128,21 @@ fn the_handshake_is_the_example_with_our_own_id() {
 /// Engine.IO, Heartbeat: the server pings, and closes the session if the client does not reply.
 #[test]
 fn the_server_pings_and_waits_for_the_pong() {
-    let mut rig = Rig::open(Transport::WebSocket, pace::config());
+    let mut rig = Rig::open(Transport::WebSocket, settings::config());
     assert_eq!(rig.frames().len(), 1);
     for _ in 0..3 {
-        rig.pass(300);
+        rig.advance(300);
         assert_eq!(rig.frames(), ["2"]);
-        assert_eq!(rig.say("3"), []);
+        assert_eq!(rig.client_frame("3"), []);
     }
-    rig.pass(300);
+    rig.advance(300);
     assert_eq!(rig.frames(), ["2"]);
-    rig.pass(200);
+    rig.advance(200);
     assert_eq!(rig.outputs().last(), Some(&Output::Closed(CloseReason::PingTimeout)));
     let mut polling = Rig::polling();
     assert_eq!(polling.get(), None);
-    polling.pass(300);
-    assert_eq!(polling.answer().as_deref(), Some("2"), "a polling client receives the ping as a poll response");
+    polling.advance(300);
+    assert_eq!(polling.response().as_deref(), Some("2"), "a polling client receives the ping as a poll response");
     let mut wrong = Rig::polling();
     wrong.session.handle_post_started().unwrap();
     assert_eq!(wrong.session.handle_post("2".into(), wrong.now), Err(Refusal::BAD_REQUEST), "From v3 to v4");
@@ -169,7 +169,7 @@ fn two_requests_of_a_kind_at_once_close_the_session() {
     let mut rig = Rig::polling();
     assert_eq!(rig.get(), None);
     assert_eq!(rig.session.handle_get(rig.now), Err(Refusal::EMPTY));
-    assert_eq!(rig.answer().as_deref(), Some("1"), "the first poll receives the close packet");
+    assert_eq!(rig.response().as_deref(), Some("1"), "the first poll receives the close packet");
     assert_eq!(rig.session.handle_get(rig.now), Err(Refusal::UNKNOWN_SID));
     let mut rig = Rig::polling();
     rig.session.handle_post_started().unwrap();
@@ -189,19 +189,19 @@ fn the_sample_session_goes_as_it_is_written() {
     let [hello, world] = ["hello", "world"].map(|name| event("/", None, &format!("[\"{name}\"]"), &[]));
     assert_eq!(rig.post("42[\"hello\"]\x1e42[\"world\"]"), [hello.clone(), world.clone()]);
     rig.session.handle_websocket_opened(rig.now).unwrap();
-    assert_eq!(rig.say("2probe"), []);
-    assert_eq!(rig.say("5"), []);
-    assert_eq!(rig.say(r#"42["hello"]"#), [hello]);
-    assert_eq!(rig.say(r#"42["world"]"#), [world]);
-    assert_eq!(rig.say("40/admin,"), [connect("/admin", None)]);
+    assert_eq!(rig.client_frame("2probe"), []);
+    assert_eq!(rig.client_frame("5"), []);
+    assert_eq!(rig.client_frame(r#"42["hello"]"#), [hello]);
+    assert_eq!(rig.client_frame(r#"42["world"]"#), [world]);
+    assert_eq!(rig.client_frame("40/admin,"), [connect("/admin", None)]);
     rig.send(&connect("/admin", Some(r#"{"sid":"-G5j-67EZFp-q59rADQM"}"#)));
     assert_eq!(rig.frames(), [r#"40/admin,{"sid":"-G5j-67EZFp-q59rADQM"}"#]);
-    assert_eq!(rig.say(r#"42/admin,1["tellme"]"#), [event("/admin", Some(1), r#"["tellme"]"#, &[])]);
+    assert_eq!(rig.client_frame(r#"42/admin,1["tellme"]"#), [event("/admin", Some(1), r#"["tellme"]"#, &[])]);
     rig.send(&ack("/admin", 1, r#"[{"_placeholder":true,"num":0}]"#, &[&[1, 2, 3, 4]]));
     assert_eq!(rig.frames(), [r#"461-/admin,1[{"_placeholder":true,"num":0}]"#, "4 bytes"]);
-    rig.pass(300);
+    rig.advance(300);
     assert_eq!(rig.frames(), ["2"]);
-    assert_eq!(rig.say("3"), []);
+    assert_eq!(rig.client_frame("3"), []);
     rig.session.handle_websocket_packet(Message::Text("1".into()), rig.now);
     assert_eq!(rig.outputs().last(), Some(&Output::Closed(CloseReason::ClientClose)));
 }

@@ -125,12 +125,12 @@ fn every_value_has_the_bytes_of_notepack() {
         ("fixmap", "83 a1 61 01 a1 62 02 a1 63 03", r#"{"a":1,"b":2,"c":3}"#),
     ];
     for (format, wire, json) in vectors {
-        both_ways(format, &value(wire), json, &[]);
+        assert_round_trip(format, &value(wire), json, &[]);
     }
 }
 
 /// Checks that a value inside an ack both decodes and encodes as expected.
-fn both_ways(format: &str, wire: &Bytes, json: &str, attachments: &[&'static [u8]]) {
+fn assert_round_trip(format: &str, wire: &Bytes, json: &str, attachments: &[&'static [u8]]) {
     let packet = ack("/", 0, &format!("[{json}]"), attachments);
     assert_eq!(read(wire), Ok(vec![packet.clone()]), "{format}: {json}");
     let written = packet.encode_as(Parser::MsgPack).head;
@@ -145,18 +145,18 @@ fn lengths_take_as_many_bytes_as_they_need() {
         [("bf", 31), ("d9 20", 32), ("d9 ff", 255), ("da 0100", 256), ("da ffff", 65_535), ("db 00010000", 65_536)]
     {
         let wire = value(&format!("{head} {}", "61".repeat(length)));
-        both_ways("str", &wire, &format!("\"{}\"", "a".repeat(length)), &[]);
+        assert_round_trip("str", &wire, &format!("\"{}\"", "a".repeat(length)), &[]);
     }
     for (head, length) in
         [("c4 00", 0_usize), ("c4 ff", 255), ("c5 0100", 256), ("c5 ffff", 65_535), ("c6 00010000", 65_536)]
     {
         let wire = value(&format!("{head} {}", "61".repeat(length)));
         let data: &'static [u8] = &[b'a'; 65_536][..length];
-        both_ways("bin", &wire, PLACE, &[data]);
+        assert_round_trip("bin", &wire, PLACE, &[data]);
     }
     for (head, length) in [("9f", 15), ("dc 0010", 16), ("dc ffff", 65_535), ("dd 00010000", 65_536)] {
         let wire = value(&format!("{head} {}", "00".repeat(length)));
-        both_ways("array", &wire, &format!("[{}]", vec!["0"; length].join(",")), &[]);
+        assert_round_trip("array", &wire, &format!("[{}]", vec!["0"; length].join(",")), &[]);
     }
     for (head, length) in [("8f", 15), ("de 0010", 16), ("de ffff", 65_535), ("df 00010000", 65_536)] {
         // Keys of one length, so that nothing depends on an order: 10000, 10001, …
@@ -167,13 +167,13 @@ fn lengths_take_as_many_bytes_as_they_need() {
         });
         let wire = value(&format!("{head} {}", entries.collect::<String>()));
         let json: Vec<String> = keys.iter().map(|key| format!("\"{key}\":0")).collect();
-        both_ways("map", &wire, &format!("{{{}}}", json.join(",")), &[]);
+        assert_round_trip("map", &wire, &format!("{{{}}}", json.join(",")), &[]);
     }
 }
 
 /// Encodings that are decoded but never produced here, such as notepack extensions that JSON cannot represent.
 #[test]
-fn extensions_of_notepack_are_read_as_json_has_them() {
+fn notepack_extensions_are_converted_to_json() {
     let vectors = [
         ("fixext 1: undefined", "d4 00 00", "null"),
         // Milliseconds since 1970 in 64 bits.
@@ -210,7 +210,7 @@ fn extensions_of_notepack_are_read_as_json_has_them() {
 }
 
 #[test]
-fn what_clients_add_is_understood() {
+fn extra_fields_from_clients_are_accepted() {
     let vectors = [
         (
             "`data: undefined` of a CONNECT",

@@ -202,7 +202,7 @@ fn whatever_the_official_parser_refuses_is_refused() {
 }
 
 #[test]
-fn attachments_come_behind_their_header_and_nothing_between() {
+fn attachments_must_directly_follow_their_header() {
     let hello = |num: &str| format!(r#"51-["hello",{{"_placeholder":true,"num":{num}}}]"#);
     let world: &[&'static [u8]] = &[b"world"];
     for num in [r#""splice""#, "1", "-1", "0.5", "null"] {

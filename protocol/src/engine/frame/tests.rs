@@ -39,7 +39,7 @@ fn lengths_take_the_shortest_of_the_three_forms() {
 }
 
 #[test]
-fn a_packet_is_its_text_or_its_bytes() {
+fn a_packet_becomes_a_text_or_binary_frame() {
     let mut out = Vec::new();
     put_packet(&mut out, &Packet::Pong("probe".into()));
     put_packet(&mut out, &Packet::Message(Message::Text("2[]".into())));
@@ -55,7 +55,7 @@ fn a_long_close_reason_is_cut_between_characters() {
 }
 
 #[test]
-fn what_no_server_of_ours_writes_is_refused() {
+fn fragmented_masked_and_oversized_frames_are_refused() {
     let cases: [(&[u8], FrameError); 7] = [
         (&[0x01, 0], FrameError::Unexpected { first: 0x01 }),
         (&[0x80, 0], FrameError::Unexpected { first: 0x80 }),
@@ -72,7 +72,7 @@ fn what_no_server_of_ours_writes_is_refused() {
 }
 
 #[test]
-fn frames_that_are_no_messages_are_refused() {
+fn frames_that_are_not_messages_are_refused() {
     let cases: [(&'static [u8], FrameError); 6] = [
         (b"\x81\x012", FrameError::NotAMessage),
         (b"\x81\x00", FrameError::NotAMessage),
@@ -95,13 +95,13 @@ fn messages_are_slices_of_the_frames() {
 
 proptest! {
     #[test]
-    fn messages_survive_their_frames(list in proptest::collection::vec(any_message(), 0..10)) {
+    fn messages_round_trip(list in proptest::collection::vec(any_message(), 0..10)) {
         let frames = Bytes::from(frame(|out| list.iter().for_each(|message| put_message(out, message))));
         prop_assert_eq!(messages(&frames).collect::<Result<Vec<_>, _>>(), Ok(list));
     }
 
     #[test]
-    fn every_prefix_of_a_frame_asks_for_more(packet in any_packet()) {
+    fn every_prefix_of_a_frame_is_incomplete(packet in any_packet()) {
         let frame = frame(|out| put_packet(out, &packet));
         for end in 0..frame.len() {
             prop_assert_eq!(next_frame(&frame[..end]), Ok(None));
@@ -111,7 +111,7 @@ proptest! {
     }
 
     #[test]
-    fn masking_hides_and_keeps_the_payload(text: String, mask: [u8; 4]) {
+    fn a_masked_payload_unmasks_to_the_original(text: String, mask: [u8; 4]) {
         let masked = frame(|out| put_masked_text(out, &[text.as_bytes()], mask));
         let plain = frame(|out| put_text(out, &[text.as_bytes()]));
         let payload = &masked[masked.len() - text.len()..];

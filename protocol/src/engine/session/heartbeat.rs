@@ -15,62 +15,62 @@ use crate::engine::{Packet, Revision};
 #[derive(Clone, Copy)]
 pub(super) enum Heartbeat {
     /// The server sends its next ping at this time.
-    Resting(Instant),
+    Idle(Instant),
     /// A ping is outstanding, and its pong must arrive by this time.
-    Waiting(Instant),
+    AwaitingPong(Instant),
     /// Engine.IO v3: the client's next ping must arrive by this time.
-    Listening(Instant),
+    AwaitingPing(Instant),
 }
 
 /// The action that the heartbeat timer requires.
-enum Beat {
+enum Action {
     Nothing,
     Ping,
-    Dead,
+    Expired,
 }
 
 impl Heartbeat {
     pub(super) fn new(revision: Revision, now: Instant, config: &SessionConfig) -> Heartbeat {
         match revision {
-            Revision::V4 => Heartbeat::Resting(now + config.ping_interval),
-            Revision::V3 => Heartbeat::Listening(now + config.ping_interval + config.ping_timeout),
+            Revision::V4 => Heartbeat::Idle(now + config.ping_interval),
+            Revision::V3 => Heartbeat::AwaitingPing(now + config.ping_interval + config.ping_timeout),
         }
     }
 
     /// Handles a ping from the client. Returns `false` if clients may not ping in this revision.
     pub(super) fn handle_ping(&mut self, now: Instant, config: &SessionConfig) -> bool {
         match self {
-            Heartbeat::Listening(due) => {
+            Heartbeat::AwaitingPing(due) => {
                 *due = now + config.ping_interval + config.ping_timeout;
                 true
             }
-            Heartbeat::Resting(_) | Heartbeat::Waiting(_) => false,
+            Heartbeat::Idle(_) | Heartbeat::AwaitingPong(_) => false,
         }
     }
 
     pub(super) fn handle_pong(&mut self, now: Instant, interval: Duration) {
         match self {
-            Heartbeat::Waiting(_) => *self = Heartbeat::Resting(now + interval),
-            Heartbeat::Resting(_) | Heartbeat::Listening(_) => {}
+            Heartbeat::AwaitingPong(_) => *self = Heartbeat::Idle(now + interval),
+            Heartbeat::Idle(_) | Heartbeat::AwaitingPing(_) => {}
         }
     }
 
     /// Returns the action that is due. The pong deadline counts from when the ping is actually sent, so a late timer
     /// does not shorten it.
-    fn handle_timeout(&mut self, now: Instant, timeout: Duration) -> Beat {
+    fn handle_timeout(&mut self, now: Instant, timeout: Duration) -> Action {
         match self {
-            Heartbeat::Resting(due) if *due <= now => {
-                *self = Heartbeat::Waiting(now + timeout);
-                Beat::Ping
+            Heartbeat::Idle(due) if *due <= now => {
+                *self = Heartbeat::AwaitingPong(now + timeout);
+                Action::Ping
             }
-            Heartbeat::Waiting(due) | Heartbeat::Listening(due) if *due <= now => Beat::Dead,
-            Heartbeat::Resting(_) | Heartbeat::Waiting(_) | Heartbeat::Listening(_) => Beat::Nothing,
+            Heartbeat::AwaitingPong(due) | Heartbeat::AwaitingPing(due) if *due <= now => Action::Expired,
+            Heartbeat::Idle(_) | Heartbeat::AwaitingPong(_) | Heartbeat::AwaitingPing(_) => Action::Nothing,
         }
     }
 
     pub(super) fn poll_timeout(&self) -> Instant {
         match self {
-            Heartbeat::Resting(due) | Heartbeat::Waiting(due) | Heartbeat::Listening(due) => *due,
+            Heartbeat::Idle(due) | Heartbeat::AwaitingPong(due) | Heartbeat::AwaitingPing(due) => *due,
         }
     }
 }
@@ -89,12 +89,12 @@ impl Session {
     pub(super) fn run_heartbeat(&mut self, now: Instant) {
         let timeout = self.config.ping_timeout;
         match self.heartbeat.handle_timeout(now, timeout) {
-            Beat::Nothing => return,
-            Beat::Dead if !self.uploading => return self.finish(CloseReason::PingTimeout),
-            Beat::Dead if self.revision == Revision::V3 => self.heartbeat = Heartbeat::Listening(now + timeout),
+            Action::Nothing => return,
+            Action::Expired if !self.uploading => return self.finish(CloseReason::PingTimeout),
+            Action::Expired if self.revision == Revision::V3 => self.heartbeat = Heartbeat::AwaitingPing(now + timeout),
             // The repeated ping also keeps the client's own timer from expiring.
-            Beat::Ping | Beat::Dead => {
-                self.heartbeat = Heartbeat::Waiting(now + timeout);
+            Action::Ping | Action::Expired => {
+                self.heartbeat = Heartbeat::AwaitingPong(now + timeout);
                 self.emit(Packet::Ping(ByteString::new()));
             }
         }
@@ -104,8 +104,8 @@ impl Session {
     /// When the outstanding ping was sent, if there is one.
     pub fn pinged_at(&self) -> Option<Instant> {
         match &self.heartbeat {
-            Heartbeat::Waiting(due) => due.checked_sub(self.config.ping_timeout),
-            Heartbeat::Resting(_) | Heartbeat::Listening(_) => None,
+            Heartbeat::AwaitingPong(due) => due.checked_sub(self.config.ping_timeout),
+            Heartbeat::Idle(_) | Heartbeat::AwaitingPing(_) => None,
         }
     }
 }

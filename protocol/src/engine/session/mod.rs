@@ -258,7 +258,7 @@ impl Session {
     /// Returns the next action for the driver.
     pub fn poll_output(&mut self) -> Option<Output> {
         if self.outputs.is_empty()
-            && let Some(body) = self.polling.take_answer(self.revision, self.config.max_payload)
+            && let Some(body) = self.polling.take_response(self.revision, self.config.max_payload)
         {
             if let Phase::Closing(reason, _) = self.phase
                 && self.polling.is_empty()
@@ -299,7 +299,7 @@ impl Session {
         // Without a candidate, this message comes from a WebSocket that is already being closed.
         let Some(candidate) = &mut self.candidate else { return };
         match candidate.handle_packet(message, now) {
-            Step::Answer(packet) => {
+            Step::Reply(packet) => {
                 self.outputs.push_back(Output::WebSocket(packet));
                 self.release_poll_for_candidate(now);
             }

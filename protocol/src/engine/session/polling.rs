@@ -13,7 +13,7 @@ use super::{CloseReason, Output, Session};
 use crate::engine::{Packet, Revision, burst_allowance};
 
 /// python-engineio rejects a response with more than 16 packets. The remaining packets go in the next poll.
-const PACKETS_PER_ANSWER: usize = 16;
+const PACKETS_PER_RESPONSE: usize = 16;
 
 impl Session {
     /// Lets a response hold more than 16 packets, up to `max_payload` bytes. Otherwise a client receives at most 16 packets per
@@ -84,7 +84,7 @@ impl Polling {
     }
 
     /// Builds the response to the pending poll; `None` if no poll is pending or the buffer is empty.
-    pub(super) fn take_answer(&mut self, revision: Revision, max_bytes: usize) -> Option<ByteString> {
+    pub(super) fn take_response(&mut self, revision: Revision, max_bytes: usize) -> Option<ByteString> {
         if !self.get_open || self.buffer.is_empty() {
             return None;
         }
@@ -95,7 +95,7 @@ impl Polling {
         let mut bytes = 0;
         let fitting = before_close.enumerate().take_while(|(index, packet)| {
             bytes += packet.encoded_len() + 1;
-            *index < PACKETS_PER_ANSWER || (self.long_responses && bytes <= max_bytes)
+            *index < PACKETS_PER_RESPONSE || (self.long_responses && bytes <= max_bytes)
         });
         let count = fitting.count().max(1);
         let body = revision.encode_body(self.buffer.iter().take(count));

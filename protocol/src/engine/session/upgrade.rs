@@ -22,7 +22,7 @@ pub(super) struct Candidate {
 /// The session's reaction to a packet from the candidate.
 pub(super) enum Step {
     /// Reply to the probe with this packet.
-    Answer(Packet),
+    Reply(Packet),
     /// The WebSocket is the transport now.
     Switch,
     /// Not allowed: close the candidate.
@@ -39,7 +39,7 @@ impl Candidate {
         match (text.as_ref(), self.release_at) {
             ("2probe", None) => {
                 self.release_at = Some(now);
-                Step::Answer(Packet::Pong("probe".into()))
+                Step::Reply(Packet::Pong("probe".into()))
             }
             ("5", Some(_)) => Step::Switch,
             (_, None | Some(_)) => Step::Refuse,

@@ -38,7 +38,7 @@ fn text_bodies_are_those_of_the_reference() {
 }
 
 #[test]
-fn bodies_of_bytes_are_those_of_the_reference() {
+fn binary_bodies_are_those_of_the_reference() {
     let cases: [(&[u8], Vec<Packet>); 4] = [
         (b"\x00\x01\xff2", vec![Packet::Ping("".into())]),
         (b"\x00\x08\xff4a\xf0\x9f\x98\x80\xc3\xa9", vec![text("a😀é")]),
@@ -51,14 +51,14 @@ fn bodies_of_bytes_are_those_of_the_reference() {
 }
 
 #[test]
-fn empty_packets_are_none() {
+fn empty_packets_are_skipped() {
     assert_eq!(read("0:"), Ok(vec![]));
     assert_eq!(read("0:1:60:"), Ok(vec![Packet::Noop]));
     assert_eq!(read(b"\x00\x00\xff\x01\x00\xff"), Ok(vec![]));
 }
 
 #[test]
-fn what_is_no_row_of_packets_is_refused() {
+fn invalid_text_bodies_are_refused() {
     let cases: [(&[u8], PayloadError); 19] = [
         (b"", PacketError::Empty.into()),
         (b"d=", PacketError::Empty.into()),
@@ -86,7 +86,7 @@ fn what_is_no_row_of_packets_is_refused() {
 }
 
 #[test]
-fn what_is_no_row_of_bytes_is_refused() {
+fn invalid_binary_bodies_are_refused() {
     let cases: [(&[u8], PayloadError); 11] = [
         (b"\x00", PayloadError::Length),
         (b"\x00\xff", PayloadError::Length),
@@ -135,7 +135,7 @@ fn a_frame_of_a_binary_message_begins_with_its_type() {
 }
 
 /// Encodes a binary body, as 1.x clients and python-engineio do.
-fn row_of_bytes(packets: &[Packet]) -> Vec<u8> {
+fn binary_body(packets: &[Packet]) -> Vec<u8> {
     let mut out = Vec::new();
     for packet in packets {
         let mut text = Vec::new();
@@ -154,7 +154,7 @@ proptest! {
     #[test]
     fn a_written_body_reads_as_the_same_packets(packets in proptest::collection::vec(any_packet(), 1..20)) {
         prop_assert_eq!(decode(encode(&packets).into_bytes(), LIMITS), Ok(packets.clone()));
-        prop_assert_eq!(decode(row_of_bytes(&packets).into(), LIMITS), Ok(packets));
+        prop_assert_eq!(decode(binary_body(&packets).into(), LIMITS), Ok(packets));
     }
 
     #[test]

@@ -21,14 +21,14 @@ fn depth_is_exact_and_ignores_strings() {
 }
 
 #[test]
-fn what_is_no_json_is_refused() {
+fn invalid_json_is_refused() {
     for text in ["", "[", "[1,]", "[1]x", "[1][2]", "{1:2}", "['a']", "[\"\n\"]", r#"["\x"]"#, r#"[""#, "nul", "[01]"] {
         assert_eq!(check(text, 64), Err(JsonError::Syntax), "{text}");
     }
 }
 
 #[test]
-fn half_an_emoji_is_json_as_javascript_writes_it() {
+fn unpaired_surrogates_are_accepted() {
     assert_eq!(check(r#"["chat","cut \ud83d"]"#, 64), Ok(()));
     assert_eq!(check_placeholders(r#"["chat","cut \ud83d",{"\ud83d":1}]"#, 1), Ok(()));
 }
@@ -111,7 +111,7 @@ fn placeholders_are_good(value: &Value, attachments: u64) -> bool {
 
 proptest! {
     #[test]
-    fn answers_agree_with_those_of_a_built_value(value in any_value(), pretty: bool, attachments in 1_usize..5) {
+    fn checks_agree_with_a_parsed_value(value in any_value(), pretty: bool, attachments in 1_usize..5) {
         let text = if pretty { serde_json::to_string_pretty(&value) } else { serde_json::to_string(&value) }.unwrap();
         let depth = depth(&value);
         prop_assert_eq!(check(&text, depth), Ok(()));
@@ -121,7 +121,7 @@ proptest! {
     }
 
     #[test]
-    fn the_first_element_is_that_of_the_built_array(first in any_value(), rest in proptest::collection::vec(any_value(), 0..3), pretty: bool) {
+    fn the_first_element_agrees_with_a_parsed_array(first in any_value(), rest in proptest::collection::vec(any_value(), 0..3), pretty: bool) {
         let array = Value::from([vec![first.clone()], rest].concat());
         let text = if pretty { serde_json::to_string_pretty(&array) } else { serde_json::to_string(&array) }.unwrap();
         let element = first_element(&text).map(|element| serde_json::from_str::<Value>(element).unwrap());

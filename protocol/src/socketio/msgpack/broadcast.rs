@@ -89,9 +89,9 @@ pub struct Question {
 
 impl Question {
     /// The adapter's request type for a broadcast with acks.
-    const KIND: u64 = 7;
+    const REQUEST_TYPE: u64 = 7;
     /// The adapter's response type for one client's ack.
-    const ANSWER: u64 = 9;
+    const RESPONSE_TYPE: u64 = 9;
 
     /// Decodes a request from another server.
     ///
@@ -101,23 +101,23 @@ impl Question {
         if message.len() > limits.bytes {
             return Err(DecodeError::TooLarge { limit: limits.bytes });
         }
-        let (mut reader, mut question, mut kind) = (Reader::new(message), Question::default(), None);
+        let (mut reader, mut request, mut kind) = (Reader::new(message), Question::default(), None);
         for _ in 0..entries(&mut reader)? {
             match reader.key()? {
                 Key::Text("type") => kind = Some(reader.token()?),
-                Key::Text("uid") => question.broadcast.uid = name(reader.token()?)?,
-                Key::Text("requestId") => question.id = name(reader.token()?)?,
+                Key::Text("uid") => request.broadcast.uid = name(reader.token()?)?,
+                Key::Text("requestId") => request.id = name(reader.token()?)?,
                 Key::Text("packet") => {
-                    (question.broadcast.nsp, question.broadcast.args) = event(message, &mut reader, limits)?;
+                    (request.broadcast.nsp, request.broadcast.args) = event(message, &mut reader, limits)?;
                 }
-                Key::Text("opts") => question.timeout_ms = options(&mut reader, &mut question.broadcast)?,
+                Key::Text("opts") => request.timeout_ms = options(&mut reader, &mut request.broadcast)?,
                 Key::Text(_) | Key::Number(_) => reader.skip()?,
             }
         }
-        if kind != Some(Token::Unsigned(Question::KIND)) || question.broadcast.args.json.is_empty() {
+        if kind != Some(Token::Unsigned(Question::REQUEST_TYPE)) || request.broadcast.args.json.is_empty() {
             return Err(MsgPackError::NotABroadcast.into());
         }
-        if reader.is_empty() { Ok(question) } else { Err(MsgPackError::TrailingBytes.into()) }
+        if reader.is_empty() { Ok(request) } else { Err(MsgPackError::TrailingBytes.into()) }
     }
 
     /// Encodes one client's ack as a response to request `id`. As in the Redis adapter, only the first argument is
@@ -126,7 +126,7 @@ impl Question {
         let mut out = Vec::new();
         write::map(&mut out, 3);
         write::text(&mut out, "type");
-        write::unsigned(&mut out, Question::ANSWER);
+        write::unsigned(&mut out, Question::RESPONSE_TYPE);
         write::text(&mut out, "requestId");
         write::text(&mut out, id);
         write::text(&mut out, "packet");
@@ -245,7 +245,7 @@ mod tests {
     use super::*;
     use crate::socketio::{msgpack::tests::bytes, tests::LIMITS};
 
-    fn said(uid: &str, nsp: &str, json: &str, attachments: &[&'static [u8]]) -> Broadcast {
+    fn broadcast_of(uid: &str, nsp: &str, json: &str, attachments: &[&'static [u8]]) -> Broadcast {
         let attachments = attachments.iter().map(|data| Bytes::from_static(data)).collect();
         let args = Args { json: json.into(), attachments };
         Broadcast { uid: uid.into(), nsp: nsp.into(), args, ..Broadcast::default() }
@@ -257,11 +257,11 @@ mod tests {
 
     /// Made with `@socket.io/redis-emitter` 5.1.0.
     #[test]
-    fn what_emitters_say_is_understood() {
+    fn broadcasts_from_emitters_are_decoded() {
         let cases = [
             (
                 "93a7656d697474657283a47479706502a46461746192a2686901a36e7370a12f83a5726f6f6d7390a5666c61677380a665786365707490",
-                said("emitter", "/", r#"["hi",1]"#, &[]),
+                broadcast_of("emitter", "/", r#"["hi",1]"#, &[]),
             ),
             (
                 "93a7656d697474657283a47479706502a46461746193a2686981a16193cb3ff8000000000000c0a2c3a9c403010203a36e7370a12f83a5726f6f6d7391a3726564a5666c61677381a8766f6c6174696c65c3a665786365707491a4626c7565",
@@ -269,7 +269,7 @@ mod tests {
                     rooms: names(&["red"]),
                     except: names(&["blue"]),
                     volatile: true,
-                    ..said(
+                    ..broadcast_of(
                         "emitter",
                         "/",
                         r#"["hi",{"a":[1.5,null,"é"]},{"_placeholder":true,"num":0}]"#,
@@ -281,7 +281,7 @@ mod tests {
                 "93a7656d697474657283a47479706502a46461746195a164d7ff1d5353006553f100d6ff6553f100c0fba36e7370a52f6368617483a5726f6f6d7392a161a162a5666c61677380a665786365707490",
                 Broadcast {
                     rooms: names(&["a", "b"]),
-                    ..said(
+                    ..broadcast_of(
                         "emitter",
                         "/chat",
                         r#"["d","2023-11-14T22:13:20.123Z","2023-11-14T22:13:20.000Z",null,-5]"#,
@@ -293,7 +293,12 @@ mod tests {
                 "93a7656d697474657283a47479706502a46461746193a26432c70cff3b8b87c0ffffffffffffffffc70cff00000000000000e8d4a51000a36e7370a12f83a5726f6f6d739107a5666c61677380a665786365707490",
                 Broadcast {
                     rooms: names(&["7"]),
-                    ..said("emitter", "/", r#"["d2","1969-12-31T23:59:59.999Z","+033658-09-27T01:46:40.000Z"]"#, &[])
+                    ..broadcast_of(
+                        "emitter",
+                        "/",
+                        r#"["d2","1969-12-31T23:59:59.999Z","+033658-09-27T01:46:40.000Z"]"#,
+                        &[],
+                    )
                 },
             ),
         ];
@@ -305,11 +310,11 @@ mod tests {
 
     /// Made with notepack.io 3.0.1, as `@socket.io/redis-adapter` 8.3.0 does.
     #[test]
-    fn a_question_of_a_server_is_understood_and_its_answer_is_what_it_waits_for() {
+    fn an_ack_request_and_its_response_match_the_redis_adapter() {
         let wire = "85a3756964a6616161616161a9726571756573744964a172a47479706507a67061636b657483a47479706502a46461746192a17101a36e7370a12fa46f70747383a5726f6f6d7391a161a665786365707490a5666c61677382a774696d656f7574cd03e8b465787065637453696e676c65526573706f6e7365c2";
-        let broadcast = Broadcast { rooms: names(&["a"]), ..said("aaaaaa", "/", r#"["q",1]"#, &[]) };
-        let question = Question { id: "r".into(), timeout_ms: 1_000, broadcast };
-        assert_eq!(Question::decode(&bytes(wire), &LIMITS), Ok(question));
+        let broadcast = Broadcast { rooms: names(&["a"]), ..broadcast_of("aaaaaa", "/", r#"["q",1]"#, &[]) };
+        let request = Question { id: "r".into(), timeout_ms: 1_000, broadcast };
+        assert_eq!(Question::decode(&bytes(wire), &LIMITS), Ok(request));
         let answer = bytes("83a47479706509a9726571756573744964a172a67061636b657481a16101");
         assert_eq!(Question::answer("r", &Args::text(r#"[{"a":1},2]"#)), answer);
         let other = bytes("81a47479706508");
@@ -317,10 +322,10 @@ mod tests {
     }
 
     #[test]
-    fn older_servers_leave_things_out() {
+    fn fields_omitted_by_older_servers_get_defaults() {
         // This message has the BINARY_EVENT type, no namespace and no flags.
         let wire = "93a16182a47479706505a46461746191a178 81a5726f6f6d73c0".replace(' ', "");
-        assert_eq!(Broadcast::decode(&bytes(&wire), &LIMITS), Ok(said("a", "/", r#"["x"]"#, &[])));
+        assert_eq!(Broadcast::decode(&bytes(&wire), &LIMITS), Ok(broadcast_of("a", "/", r#"["x"]"#, &[])));
     }
 
     #[test]
@@ -340,7 +345,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_broadcast_is_refused() {
+    fn invalid_broadcasts_are_refused() {
         use DecodeError as E;
         let packet = |inside: &str| format!("93a161{inside}80");
         for (wire, error) in [

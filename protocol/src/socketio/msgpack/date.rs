@@ -3,14 +3,14 @@
 //! Every `i64` is accepted as input. Values outside JavaScript's date range give `None`.
 
 /// The maximum distance of a JavaScript date from 1970, in milliseconds.
-const FARTHEST: i64 = 8_640_000_000_000_000;
+const MILLISECONDS_MAX: i64 = 8_640_000_000_000_000;
 const DAY: i64 = 86_400_000;
 /// The number of days in the 400-year cycle of the Gregorian calendar.
 const DAYS_400: i64 = 146_097;
 
 /// Formats a Unix time like `2026-11-24T22:40:00.000Z`. Years outside 0 to 9999 have a sign and six digits.
 pub(super) fn iso(milliseconds: i64) -> Option<String> {
-    if !(-FARTHEST..=FARTHEST).contains(&milliseconds) {
+    if !(-MILLISECONDS_MAX..=MILLISECONDS_MAX).contains(&milliseconds) {
         return None;
     }
     let (year, month, day) = civil(milliseconds.div_euclid(DAY));

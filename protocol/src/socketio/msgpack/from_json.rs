@@ -79,7 +79,7 @@ impl Writer<'_> {
                     Some(data) => write::binary(self.out, data),
                     None => write::nil(self.out),
                 }
-                self.cursor.pass(length);
+                self.cursor.advance(length);
             }
             // Unreachable: `json::shapes` returns one shape per array or object.
             None => write::nil(self.out),

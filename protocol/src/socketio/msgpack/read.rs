@@ -147,15 +147,15 @@ impl<'a> Reader<'a> {
     }
 
     fn array(&self, count: u64) -> Result<Token<'a>, MsgPackError> {
-        self.holds(count).map(|()| Token::Array(count))
+        self.check_remaining(count).map(|()| Token::Array(count))
     }
 
     fn map(&self, count: u64) -> Result<Token<'a>, MsgPackError> {
-        self.holds(2 * count).map(|()| Token::Map(count))
+        self.check_remaining(2 * count).map(|()| Token::Map(count))
     }
 
     /// Fails unless the remaining input is long enough for that many values.
-    fn holds(&self, values: u64) -> Result<(), MsgPackError> {
+    fn check_remaining(&self, values: u64) -> Result<(), MsgPackError> {
         if values <= self.rest.len() as u64 { Ok(()) } else { Err(MsgPackError::Truncated) }
     }
 

@@ -88,7 +88,7 @@ fn packets_have_the_bytes_of_the_official_parser() {
 }
 
 #[test]
-fn what_clients_add_or_write_in_their_own_ways_is_understood() {
+fn client_specific_encodings_are_accepted() {
     let connect = |nsp: &str, auth: Option<&str>| Packet::Connect { nsp: nsp.into(), auth: auth.map(ByteString::from) };
     let cases = [
         // `data: undefined`, in the order of the JavaScript client.
@@ -247,7 +247,7 @@ fn arguments_stay_within_every_limit() {
 }
 
 #[test]
-fn a_forged_placeholder_is_no_better_than_in_json() {
+fn a_forged_placeholder_is_refused_in_a_packet_with_attachments() {
     let forged = "82ac5f706c616365686f6c646572c3a36e756d";
     // Without attachments, a forged placeholder is an ordinary object.
     let packet = ack_of(&format!("91{forged}05")).unwrap();
@@ -368,7 +368,7 @@ fn any_value() -> impl Strategy<Value = Vec<u8>> {
 
 proptest! {
     #[test]
-    fn packets_survive_the_wire(packets in prop::collection::vec(any_packet(), 1..6)) {
+    fn packets_round_trip(packets in prop::collection::vec(any_packet(), 1..6)) {
         let mut decoder = Decoder::new(DecoderLimits { bytes: 1 << 20, ..LIMITS });
         for packet in packets {
             let encoded = packet.encode_as(Parser::MsgPack);

@@ -68,10 +68,10 @@ fn negative(out: &mut Vec<u8>, value: i64) {
     }
 }
 
-fn bytes(out: &mut Vec<u8>, data: &[u8], within: Option<(u8, u32)>, formats: [Option<u8>; 3]) {
+fn bytes(out: &mut Vec<u8>, data: &[u8], inline: Option<(u8, u32)>, formats: [Option<u8>; 3]) {
     match u32::try_from(data.len()) {
         Ok(size) => {
-            length(out, size, within, formats);
+            length(out, size, inline, formats);
             out.extend_from_slice(data);
         }
         Err(_) => nil(out),
@@ -80,9 +80,9 @@ fn bytes(out: &mut Vec<u8>, data: &[u8], within: Option<(u8, u32)>, formats: [Op
 
 /// Appends a length in its shortest form. `inline` is the base and exclusive limit of the format that holds the length
 /// in its own byte. `formats` are the format bytes for lengths of 1, 2 and 4 bytes.
-fn length(out: &mut Vec<u8>, length: u32, within: Option<(u8, u32)>, formats: [Option<u8>; 3]) {
+fn length(out: &mut Vec<u8>, length: u32, inline: Option<(u8, u32)>, formats: [Option<u8>; 3]) {
     let [one, two, four] = formats;
-    match (within, u8::try_from(length), u16::try_from(length)) {
+    match (inline, u8::try_from(length), u16::try_from(length)) {
         (Some((base, end)), Ok(short), _) if length < end => out.push(base | short),
         (_, Ok(short), _) if one.is_some() => out.extend(one.into_iter().chain([short])),
         (_, _, Ok(medium)) => out.extend(two.into_iter().chain(medium.to_be_bytes())),

@@ -8,7 +8,7 @@ fn a_close_packet_by_post_releases_the_poll_with_a_noop() {
     rig.get();
     assert_eq!(rig.post("4a\x1e1\x1e4b"), Ok(()));
     assert_eq!(rig.outputs(), [received("a"), body("6"), Output::Closed(CloseReason::ClientClose)]);
-    rig.assert_gone();
+    rig.assert_closed();
 }
 
 #[test]
@@ -16,7 +16,7 @@ fn a_close_packet_on_the_websocket_closes_it() {
     for mut rig in [Rig::websocket(), Rig::upgraded()] {
         rig.ws("1");
         assert_eq!(rig.outputs(), [Output::CloseWebSocket(None), Output::Closed(CloseReason::ClientClose)]);
-        rig.assert_gone();
+        rig.assert_closed();
     }
 }
 
@@ -26,7 +26,7 @@ fn a_closed_websocket_ends_the_session() {
         let mut rig = Rig::upgraded();
         rig.session.handle_websocket_closed(clean, rig.now);
         assert_eq!(rig.outputs(), [Output::Closed(reason)]);
-        rig.assert_gone();
+        rig.assert_closed();
     }
 }
 
@@ -36,22 +36,22 @@ fn an_undecodable_packet_on_the_websocket_ends_the_session() {
         let mut rig = Rig::websocket();
         rig.ws(packet);
         assert_eq!(rig.outputs(), [Output::CloseWebSocket(Some(1002)), Output::Closed(CloseReason::ParseError)]);
-        rig.assert_gone();
+        rig.assert_closed();
     }
 }
 
 #[test]
-fn the_server_closes_a_websocket_behind_the_last_message_and_without_a_packet() {
+fn the_server_closes_a_websocket_after_the_last_message_without_a_close_packet() {
     let mut rig = Rig::websocket();
     rig.session.send(text("bye"));
     rig.session.close(CloseReason::Draining, rig.now);
     let ends = [Output::CloseWebSocket(Some(1001)), Output::Closed(CloseReason::Draining)];
     assert_eq!(rig.outputs(), [[sent("bye")].as_slice(), &ends].concat());
-    rig.assert_gone();
+    rig.assert_closed();
 }
 
 #[test]
-fn whoever_is_being_closed_is_not_listened_to_any_more() {
+fn closing_drops_undelivered_client_messages() {
     for ends in ["", "\x1e1"] {
         let mut rig = Rig::polling();
         assert_eq!(rig.post(&format!("4bad\x1e4behind{ends}")), Ok(()));
@@ -74,7 +74,7 @@ fn the_close_packet_never_shares_a_response_with_messages() {
     assert_eq!(rig.outputs(), [body("4a")]);
     rig.get();
     assert_eq!(rig.outputs(), [body("1"), Output::Closed(CloseReason::ServerClose)]);
-    rig.assert_gone();
+    rig.assert_closed();
 }
 
 #[test]
@@ -83,26 +83,26 @@ fn without_an_open_poll_the_close_waits_for_one() {
     rig.session.send(text("a"));
     rig.session.close(CloseReason::ServerClose, rig.now);
     assert_eq!(rig.outputs(), []);
-    rig.pass(29_999);
+    rig.advance(29_999);
     assert!(!rig.session.is_closed());
     rig.get();
     assert_eq!(rig.outputs(), [body("4a")]);
     rig.get();
     assert_eq!(rig.outputs(), [body("1"), Output::Closed(CloseReason::ServerClose)]);
-    rig.assert_gone();
+    rig.assert_closed();
 }
 
 #[test]
 fn a_close_that_no_poll_fetches_ends_after_the_wait() {
     let mut rig = Rig::polling();
     rig.session.close(CloseReason::ServerClose, rig.now);
-    rig.pass(30_000);
+    rig.advance(30_000);
     assert_eq!(rig.outputs(), [Output::Closed(CloseReason::ServerClose)]);
-    rig.assert_gone();
+    rig.assert_closed();
 }
 
 #[test]
-fn a_long_queue_leaves_by_several_polls_before_the_close() {
+fn a_long_queue_takes_several_polls_before_the_close() {
     let mut rig = Rig::polling();
     (0..20).for_each(|n| rig.session.send(text(&n.to_string())));
     rig.session.close(CloseReason::ServerClose, rig.now);
@@ -138,7 +138,7 @@ fn a_closing_session_ends_with_the_reason_it_was_closed_for() {
 }
 
 #[test]
-fn a_poll_that_is_given_back_says_nothing_unless_there_is_something_to_say() {
+fn a_released_poll_returns_buffered_packets_or_a_noop() {
     let mut rig = Rig::polling();
     rig.session.handle_get_released();
     assert_eq!(rig.outputs(), [], "no poll is pending");
@@ -161,7 +161,7 @@ fn a_slow_consumer_is_not_waited_for() {
     rig.session.send(text("a"));
     rig.session.close(CloseReason::SlowConsumer, rig.now);
     assert_eq!(rig.outputs(), [Output::Closed(CloseReason::SlowConsumer)]);
-    rig.assert_gone();
+    rig.assert_closed();
 }
 
 #[test]
@@ -173,7 +173,7 @@ fn every_end_closes_a_probing_websocket_too() {
         },
         |rig| assert_eq!(rig.post("1"), Ok(())),
         |rig| assert!(rig.post("!").is_err()),
-        |rig| rig.pass(500),
+        |rig| rig.advance(500),
     ];
     for (n, end) in ends.into_iter().enumerate() {
         let mut rig = Rig::probing();
@@ -193,7 +193,7 @@ fn a_client_that_paused_polling_for_an_upgrade_is_closed_on_its_websocket() {
     rig.ws("5");
     let ends = [Output::CloseWebSocket(Some(1001)), Output::Closed(CloseReason::Draining)];
     assert_eq!(rig.outputs(), [[Output::Upgraded, sent("a")].as_slice(), &ends].concat());
-    rig.assert_gone();
+    rig.assert_closed();
 }
 
 #[test]

@@ -7,19 +7,19 @@ const PING: Output = Output::WebSocket(Packet::Ping(ByteString::new()));
 #[test]
 fn the_server_pings_after_the_interval() {
     let mut rig = Rig::websocket();
-    rig.pass(299);
+    rig.advance(299);
     assert_eq!(rig.outputs(), []);
-    rig.pass(1);
+    rig.advance(1);
     assert_eq!(rig.outputs(), [PING]);
 }
 
 #[test]
-fn how_long_an_answer_takes_can_be_told() {
+fn pinged_at_reports_the_outstanding_ping() {
     let mut rig = Rig::websocket();
     assert_eq!(rig.session.pinged_at(), None);
-    rig.pass(300);
+    rig.advance(300);
     let pinged_at = rig.now;
-    rig.pass(150);
+    rig.advance(150);
     assert_eq!(rig.session.pinged_at(), Some(pinged_at));
     rig.ws("3");
     assert_eq!(rig.session.pinged_at(), None);
@@ -28,23 +28,23 @@ fn how_long_an_answer_takes_can_be_told() {
 #[test]
 fn the_next_ping_comes_an_interval_after_the_pong() {
     let mut rig = Rig::websocket();
-    rig.pass(300);
+    rig.advance(300);
     assert_eq!(rig.outputs(), [PING]);
-    rig.pass(150);
+    rig.advance(150);
     rig.ws("3");
-    rig.pass(299);
+    rig.advance(299);
     assert_eq!(rig.outputs(), []);
-    rig.pass(1);
+    rig.advance(1);
     assert_eq!(rig.outputs(), [PING]);
 }
 
 #[test]
-fn a_client_that_answers_lives_for_ever() {
+fn a_client_that_replies_to_pings_stays_connected() {
     for mut rig in [Rig::websocket(), Rig::upgraded()] {
         for _ in 0..1000 {
-            rig.pass(300);
+            rig.advance(300);
             assert_eq!(rig.outputs(), [PING]);
-            rig.pass(199);
+            rig.advance(199);
             rig.ws("3");
         }
         assert!(!rig.session.is_closed());
@@ -54,31 +54,31 @@ fn a_client_that_answers_lives_for_ever() {
 #[test]
 fn an_unanswered_ping_closes_the_websocket() {
     let mut rig = Rig::websocket();
-    rig.pass(499);
+    rig.advance(499);
     assert_eq!(rig.outputs(), [PING]);
-    rig.pass(1);
+    rig.advance(1);
     assert_eq!(rig.outputs(), [Output::CloseWebSocket(None), Output::Closed(CloseReason::PingTimeout)]);
-    rig.assert_gone();
+    rig.assert_closed();
 }
 
 #[test]
 fn the_ping_travels_in_the_open_poll() {
     let mut rig = Rig::polling();
     rig.get();
-    rig.pass(300);
+    rig.advance(300);
     assert_eq!(rig.outputs(), [body("2")]);
     assert_eq!(rig.post("3"), Ok(()));
     rig.get();
-    rig.pass(299);
+    rig.advance(299);
     assert_eq!(rig.outputs(), []);
-    rig.pass(1);
+    rig.advance(1);
     assert_eq!(rig.outputs(), [body("2")]);
 }
 
 #[test]
 fn without_an_open_poll_the_ping_waits_for_the_next_one() {
     let mut rig = Rig::polling();
-    rig.pass(400);
+    rig.advance(400);
     assert_eq!(rig.outputs(), []);
     rig.get();
     assert_eq!(rig.outputs(), [body("2")]);
@@ -88,18 +88,18 @@ fn without_an_open_poll_the_ping_waits_for_the_next_one() {
 fn a_polling_client_that_does_not_answer_is_closed_and_its_poll_released() {
     let mut rig = Rig::polling();
     rig.get();
-    rig.pass(300);
+    rig.advance(300);
     assert_eq!(rig.outputs(), [body("2")]);
     rig.get();
-    rig.pass(200);
+    rig.advance(200);
     assert_eq!(rig.outputs(), [body("1"), Output::Closed(CloseReason::PingTimeout)]);
-    rig.assert_gone();
+    rig.assert_closed();
 }
 
 #[test]
 fn a_client_that_went_silent_without_a_poll_is_closed() {
     let mut rig = Rig::polling();
-    rig.pass(500);
+    rig.advance(500);
     assert_eq!(rig.outputs(), [Output::Closed(CloseReason::PingTimeout)]);
 }
 
@@ -109,40 +109,40 @@ fn a_ping_from_the_client_closes_the_session() {
         let mut rig = Rig::websocket();
         rig.ws(ping);
         assert_eq!(rig.outputs(), [Output::CloseWebSocket(Some(1002)), Output::Closed(CloseReason::TransportError)]);
-        rig.assert_gone();
+        rig.assert_closed();
         let mut rig = Rig::polling();
         rig.get();
         assert_eq!(rig.post(ping), Err(Refusal::BAD_REQUEST));
         assert_eq!(rig.outputs(), [body("1"), Output::Closed(CloseReason::TransportError)]);
-        rig.assert_gone();
+        rig.assert_closed();
     }
 }
 
 #[test]
-fn an_uninvited_pong_does_not_delay_the_ping() {
+fn an_unsolicited_pong_does_not_delay_the_ping() {
     let mut rig = Rig::websocket();
-    rig.pass(200);
+    rig.advance(200);
     rig.ws("3");
-    rig.pass(100);
+    rig.advance(100);
     assert_eq!(rig.outputs(), [PING]);
 }
 
 #[test]
-fn talking_is_no_answer_to_a_ping() {
+fn a_message_does_not_count_as_a_pong() {
     let mut rig = Rig::websocket();
-    rig.pass(300);
+    rig.advance(300);
     rig.ws("4hello");
-    rig.pass(200);
+    rig.advance(200);
     assert!(rig.session.is_closed());
 }
 
 #[test]
-fn a_late_timer_still_leaves_the_client_its_whole_time() {
+fn a_late_timer_does_not_shorten_the_ping_timeout() {
     let mut rig = Rig::websocket();
     rig.now += Duration::from_secs(5);
     rig.session.handle_timeout(rig.now);
     assert_eq!(rig.outputs(), [PING]);
-    rig.pass(199);
+    rig.advance(199);
     rig.ws("3");
     assert!(!rig.session.is_closed());
 }
@@ -159,13 +159,13 @@ fn an_early_timer_does_nothing() {
 #[test]
 fn the_ping_is_repeated_while_an_upload_progresses() {
     let mut rig = Rig::websocket();
-    rig.pass(300);
+    rig.advance(300);
     for _ in 0..5 {
         assert_eq!(rig.outputs(), [Output::WebSocket(Packet::Ping(ByteString::new()))]);
         rig.session.handle_upload_progress(rig.now);
-        rig.pass(200);
+        rig.advance(200);
     }
-    rig.pass(200);
+    rig.advance(200);
     assert_eq!(rig.outputs().last(), Some(&Output::Closed(CloseReason::PingTimeout)));
 }
 
@@ -174,7 +174,7 @@ fn an_upgrade_waits_for_an_upload_that_progresses() {
     let mut rig = Rig::probing();
     for _ in 0..150 {
         rig.session.handle_upload_progress(rig.now);
-        rig.pass(100);
+        rig.advance(100);
     }
     rig.ws("5");
     assert_eq!(rig.outputs().first(), Some(&Output::Upgraded));

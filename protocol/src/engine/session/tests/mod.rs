@@ -1,16 +1,16 @@
 //! Session tests, one file per part of the protocol. `Rig` acts as both driver and client.
 
-mod anything;
 mod closing;
 mod heartbeat;
-mod old;
-mod pace;
 mod polling;
+mod properties;
+mod settings;
 mod upgrade;
+mod v3;
 
 use std::time::Duration;
 
-use self::pace::config;
+use self::settings::config;
 use super::*;
 use crate::sid::SidKey;
 
@@ -97,7 +97,7 @@ impl Rig {
     }
 
     /// Advances the clock and fires each timer on the way, as a driver would.
-    fn pass(&mut self, milliseconds: u64) {
+    fn advance(&mut self, milliseconds: u64) {
         let end = self.now + Duration::from_millis(milliseconds);
         while let Some(due) = self.session.poll_timeout().filter(|due| *due <= end) {
             self.now = self.now.max(due);
@@ -111,7 +111,7 @@ impl Rig {
     }
 
     /// Asserts that the session has ended and ignores all further input.
-    fn assert_gone(&mut self) {
+    fn assert_closed(&mut self) {
         assert!(self.session.is_closed());
         assert_eq!(self.session.handle_get(self.now), Err(Refusal::UNKNOWN_SID));
         assert_eq!(self.session.handle_post_started(), Err(Refusal::UNKNOWN_SID));

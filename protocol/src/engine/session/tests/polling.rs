@@ -31,7 +31,7 @@ fn without_upgrades_polling_offers_none_and_takes_none() {
 }
 
 #[test]
-fn a_poll_waits_until_there_is_something_to_say() {
+fn a_poll_waits_for_a_packet() {
     let mut rig = Rig::polling();
     rig.get();
     assert_eq!(rig.outputs(), []);
@@ -40,7 +40,7 @@ fn a_poll_waits_until_there_is_something_to_say() {
 }
 
 #[test]
-fn several_sends_leave_in_one_answer_in_their_order() {
+fn several_sends_share_one_response_in_order() {
     let mut rig = Rig::polling();
     rig.get();
     rig.session.send(text("a"));
@@ -52,7 +52,7 @@ fn several_sends_leave_in_one_answer_in_their_order() {
 }
 
 #[test]
-fn what_was_sent_between_polls_is_answered_at_once() {
+fn a_poll_returns_buffered_packets_immediately() {
     let mut rig = Rig::polling();
     rig.session.send(text("a"));
     assert_eq!(rig.outputs(), []);
@@ -61,7 +61,7 @@ fn what_was_sent_between_polls_is_answered_at_once() {
 }
 
 #[test]
-fn an_answer_holds_no_more_packets_than_python_clients_accept() {
+fn a_response_holds_no_more_packets_than_python_clients_accept() {
     let mut rig = Rig::polling();
     (0..40).for_each(|n| rig.session.send(text(&n.to_string())));
     let mut seen = Vec::new();
@@ -102,7 +102,7 @@ fn a_second_get_closes_the_session_and_releases_the_first() {
     rig.get();
     assert_eq!(rig.session.handle_get(rig.now), Err(Refusal::EMPTY));
     assert_eq!(rig.outputs(), [body("1"), Output::Closed(CloseReason::TransportError)]);
-    rig.assert_gone();
+    rig.assert_closed();
 }
 
 #[test]
@@ -112,7 +112,7 @@ fn a_second_post_closes_the_session() {
     assert_eq!(rig.session.handle_post_started(), Err(Refusal::EMPTY));
     assert_eq!(rig.session.handle_post("4late".into(), rig.now), Err(Refusal::UNKNOWN_SID));
     assert_eq!(rig.outputs(), [Output::Closed(CloseReason::TransportError)]);
-    rig.assert_gone();
+    rig.assert_closed();
 }
 
 #[test]
@@ -129,11 +129,11 @@ fn an_aborted_poll_closes_the_session() {
     rig.get();
     rig.session.handle_get_aborted(rig.now);
     assert_eq!(rig.outputs(), [Output::Closed(CloseReason::TransportError)]);
-    rig.assert_gone();
+    rig.assert_closed();
 }
 
 #[test]
-fn the_abort_of_an_answered_poll_means_nothing() {
+fn aborting_a_completed_poll_has_no_effect() {
     let mut rig = Rig::polling();
     rig.session.handle_get_aborted(rig.now);
     assert_eq!(rig.outputs(), []);
@@ -160,7 +160,7 @@ fn a_bad_body_closes_the_session_and_delivers_nothing_of_it() {
         rig.get();
         assert_eq!(rig.post(bad), Err(Refusal::BAD_REQUEST), "{bad:?}");
         assert_eq!(rig.outputs(), [body("1"), Output::Closed(CloseReason::ParseError)], "{bad:?}");
-        rig.assert_gone();
+        rig.assert_closed();
     }
 }
 

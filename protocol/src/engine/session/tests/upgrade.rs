@@ -2,7 +2,7 @@
 
 use super::*;
 
-fn probe_answer() -> Output {
+fn probe_reply() -> Output {
     Output::WebSocket(Packet::Pong("probe".into()))
 }
 
@@ -11,7 +11,7 @@ fn probe_and_upgrade_switch_the_transport() {
     let mut rig = Rig::polling();
     assert_eq!(rig.session.handle_websocket_opened(rig.now), Ok(()));
     rig.ws("2probe");
-    assert_eq!(rig.outputs(), [probe_answer()]);
+    assert_eq!(rig.outputs(), [probe_reply()]);
     assert_eq!(rig.session.transport(), Transport::Polling);
     rig.ws("5");
     assert_eq!(rig.outputs(), [Output::Upgraded]);
@@ -28,7 +28,7 @@ fn probe_and_upgrade_may_come_back_to_back_while_a_poll_waits() {
     rig.session.handle_websocket_opened(rig.now).unwrap();
     rig.ws("2probe");
     rig.ws("5");
-    assert_eq!(rig.outputs(), [probe_answer(), body("6"), Output::Upgraded]);
+    assert_eq!(rig.outputs(), [probe_reply(), body("6"), Output::Upgraded]);
 }
 
 #[test]
@@ -38,7 +38,7 @@ fn the_probe_releases_a_waiting_poll_at_once() {
     rig.session.handle_websocket_opened(rig.now).unwrap();
     assert_eq!(rig.outputs(), [], "opening the WebSocket does not release the poll");
     rig.ws("2probe");
-    assert_eq!(rig.outputs(), [probe_answer(), body("6")]);
+    assert_eq!(rig.outputs(), [probe_reply(), body("6")]);
 }
 
 #[test]
@@ -47,20 +47,20 @@ fn a_poll_after_the_probe_is_released_within_100_ms() {
     rig.get();
     assert_eq!(rig.outputs(), [body("6")]);
     rig.get();
-    rig.pass(99);
+    rig.advance(99);
     assert_eq!(rig.outputs(), [], "a client that keeps polling must not spin");
-    rig.pass(1);
+    rig.advance(1);
     assert_eq!(rig.outputs(), [body("6")]);
 }
 
 #[test]
-fn the_release_timer_rests_while_a_poll_is_about_to_be_answered() {
+fn the_release_timer_is_off_while_a_poll_has_packets_to_return() {
     let mut rig = Rig::probing();
     rig.get();
     assert_eq!(rig.outputs(), [body("6")]);
     rig.get();
     rig.session.send(text("a"));
-    rig.pass(250);
+    rig.advance(250);
     assert_eq!(rig.outputs(), [body("4a")], "the poll returns the message, not a noop");
 }
 
@@ -117,12 +117,12 @@ fn the_switch_loses_and_reorders_nothing() {
 #[test]
 fn a_ping_that_waited_for_a_poll_goes_to_the_websocket() {
     let mut rig = Rig::probing();
-    rig.pass(300);
+    rig.advance(300);
     rig.ws("5");
     assert_eq!(rig.outputs(), [Output::Upgraded, Output::WebSocket(Packet::Ping(ByteString::new()))]);
-    rig.pass(199);
+    rig.advance(199);
     rig.ws("3");
-    rig.pass(299);
+    rig.advance(299);
     assert!(!rig.session.is_closed());
 }
 
@@ -152,21 +152,21 @@ fn a_binary_message_closes_only_the_candidate() {
 }
 
 #[test]
-fn a_candidate_that_dawdles_is_closed_and_another_may_try() {
-    let slow_beat = SessionConfig { ping_interval: Duration::from_secs(60), ..config() };
-    let mut rig = Rig::with(Transport::Polling, slow_beat);
+fn a_candidate_that_times_out_is_closed_and_another_may_try() {
+    let slow_heartbeat = SessionConfig { ping_interval: Duration::from_secs(60), ..config() };
+    let mut rig = Rig::with(Transport::Polling, slow_heartbeat);
     rig.get();
     rig.session.handle_websocket_opened(rig.now).unwrap();
     rig.ws("2probe");
     rig.outputs();
-    rig.pass(9_999);
+    rig.advance(9_999);
     assert_eq!(rig.outputs(), []);
-    rig.pass(1);
+    rig.advance(1);
     assert_eq!(rig.outputs(), [Output::CloseWebSocket(None)]);
     assert_eq!(rig.session.handle_websocket_opened(rig.now), Ok(()));
     rig.ws("2probe");
     rig.ws("5");
-    assert_eq!(rig.outputs(), [probe_answer(), Output::Upgraded]);
+    assert_eq!(rig.outputs(), [probe_reply(), Output::Upgraded]);
 }
 
 #[test]
@@ -181,7 +181,7 @@ fn a_candidate_that_goes_away_leaves_the_session_polling() {
 }
 
 #[test]
-fn a_second_websocket_is_refused_and_the_session_lives_on() {
+fn a_second_websocket_is_refused_and_the_session_stays_open() {
     let mut probing = Rig::probing();
     assert_eq!(probing.session.handle_websocket_opened(probing.now), Err(UpgradeRefused::Occupied));
     probing.ws("5");

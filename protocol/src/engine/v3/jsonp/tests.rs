@@ -5,14 +5,14 @@ use proptest::prelude::*;
 use super::*;
 
 #[test]
-fn an_answer_is_a_call_with_one_string() {
+fn a_response_is_a_call_with_one_string() {
     assert_eq!(script("0", "2:4a"), r#"___eio[0]("2:4a");"#);
     assert_eq!(script("12", "7:42[\"a\"]"), r#"___eio[12]("7:42[\"a\"]");"#);
     assert_eq!(script("0", "a\u{2028}b\u{2029}\u{2028}"), r#"___eio[0]("a\u2028b\u2029\u2028");"#);
 }
 
 #[test]
-fn a_callback_is_a_number_whatever_was_asked_for() {
+fn non_digits_are_removed_from_the_callback() {
     assert_eq!(script("0](alert(1));//", ""), r#"___eio[01]("");"#);
     assert_eq!(script("", ""), r#"___eio[]("");"#);
 }
@@ -27,7 +27,7 @@ fn a_form_is_read_as_browsers_write_it() {
 }
 
 #[test]
-fn line_feeds_are_escaped_and_what_looked_like_one_is_not() {
+fn escaped_line_feeds_and_backslashes_are_restored() {
     assert_eq!(unescape(r"a\nb"), "a\nb");
     assert_eq!(unescape(r"a\\nb"), r"a\nb");
     assert_eq!(unescape(r"\\\n\n\\"), "\\\\n\n\\\\");
@@ -40,7 +40,7 @@ fn escape(data: &str) -> String {
 
 proptest! {
     #[test]
-    fn a_form_gives_back_what_was_put_into_it(text in "([\\\\n\n]|[a-z0-9+&=%é😀]){0,40}") {
+    fn a_form_round_trips(text in "([\\\\n\n]|[a-z0-9+&=%é😀]){0,40}") {
         // The client escapes these two sequences identically. That is harmless, because JSON has no raw line feeds.
         let text = text.replace("\\\n", "\\n");
         let form: String = form_urlencoded::Serializer::new(String::new()).append_pair("d", &escape(&text)).finish();
@@ -48,7 +48,7 @@ proptest! {
     }
 
     #[test]
-    fn the_string_of_a_script_is_the_answer(answer: String) {
+    fn the_script_argument_is_the_response(answer: String) {
         let script = script("3", &answer);
         let text = script.strip_prefix("___eio[3](").and_then(|rest| rest.strip_suffix(");")).unwrap();
         let ends_a_line = text.contains(['\u{2028}', '\u{2029}', '\n']);

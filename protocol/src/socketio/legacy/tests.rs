@@ -43,7 +43,7 @@ fn an_attachment_has_its_type_in_front_in_a_frame_and_not_in_a_poll() {
 }
 
 #[test]
-fn a_room_s_payload_without_binary_is_shared_not_copied() {
+fn frames_without_binary_are_shared_not_copied() {
     let mut frames = Vec::new();
     codec::encode_event("/", None, &[br#"["e",1]"#], &[]).put_frames(&mut frames);
     let frames = Bytes::from(frames);
@@ -51,13 +51,13 @@ fn a_room_s_payload_without_binary_is_shared_not_copied() {
 }
 
 #[test]
-fn the_query_of_an_old_client_is_what_others_send_along() {
-    let (mut decoder, said) = Decoder::for_old("EIO=3&transport=polling&token=a%20b&t=1&room=x&b64=1", LIMITS);
+fn the_query_of_a_legacy_client_becomes_its_auth_object() {
+    let (mut decoder, implicit) = Decoder::for_old("EIO=3&transport=polling&token=a%20b&t=1&room=x&b64=1", LIMITS);
     let connect = |nsp: &str, auth: &str| Packet::Connect { nsp: nsp.into(), auth: Some(auth.into()) };
-    assert_eq!(said, connect("/", r#"{"room":"x","token":"a b"}"#));
-    let mut hear = |packet: &str| decoder.decode(text(packet)).unwrap().unwrap();
-    assert_eq!(hear("0/admin"), connect("/admin", r#"{"room":"x","token":"a b"}"#));
-    assert_eq!(hear("0/admin?token=c&more=%22,"), connect("/admin", r#"{"more":"\"","room":"x","token":"c"}"#));
+    assert_eq!(implicit, connect("/", r#"{"room":"x","token":"a b"}"#));
+    let mut receive = |packet: &str| decoder.decode(text(packet)).unwrap().unwrap();
+    assert_eq!(receive("0/admin"), connect("/admin", r#"{"room":"x","token":"a b"}"#));
+    assert_eq!(receive("0/admin?token=c&more=%22,"), connect("/admin", r#"{"more":"\"","room":"x","token":"c"}"#));
     assert_eq!(
         Decoder::for_old("EIO=3&transport=websocket", LIMITS).1,
         Packet::Connect { nsp: "/".into(), auth: None }
@@ -65,13 +65,13 @@ fn the_query_of_an_old_client_is_what_others_send_along() {
 }
 
 #[test]
-fn no_log_shows_what_a_client_says_of_itself() {
+fn debug_output_omits_the_query() {
     let (decoder, _) = Decoder::for_old("token=secret", LIMITS);
     assert!(!format!("{decoder:?}").contains("secret"));
 }
 
 #[test]
-fn whoever_polls_gets_ascii_but_for_the_namespace() {
+fn polling_clients_get_ascii_except_in_the_namespace() {
     let polled = |packet: &str| Parser::Old.polled(text(packet));
     assert_eq!(polled(r#"2["é",1]"#), text(r#"2["\u00e9",1]"#));
     assert_eq!(polled(r#"2/café,7["😀"]"#), text(r#"2/café,7["\ud83d\ude00"]"#));
@@ -81,13 +81,13 @@ fn whoever_polls_gets_ascii_but_for_the_namespace() {
 
 proptest! {
     #[test]
-    fn ascii_says_the_same(word: String, nsp in "(/[a-zé\\[]{0,5})?") {
+    fn ascii_escaping_preserves_the_value(word: String, nsp in "(/[a-zé\\[]{0,5})?") {
         let nsp = if nsp.is_empty() { "/" } else { &nsp };
         let json = serde_json::to_string(&[&word]).unwrap();
         let packet = Packet::Ack { nsp: nsp.into(), id: 3, args: Args::text(json) };
         let Message::Text(polled) = Parser::Old.polled(packet.encode().head) else { panic!("text became bytes") };
-        let Ok((Packet::Ack { nsp: heard, args, .. }, 0)) = codec::parse(&polled, &LIMITS) else { panic!("{polled}") };
-        prop_assert_eq!(heard, nsp);
+        let Ok((Packet::Ack { nsp: parsed_nsp, args, .. }, 0)) = codec::parse(&polled, &LIMITS) else { panic!("{polled}") };
+        prop_assert_eq!(parsed_nsp, nsp);
         prop_assert!(args.json.is_ascii());
         prop_assert_eq!(serde_json::from_str::<[String; 1]>(&args.json).unwrap(), [word]);
     }

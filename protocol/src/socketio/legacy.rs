@@ -84,7 +84,7 @@ pub(super) fn polled(frame: Message) -> Message {
 }
 
 fn to_ascii(text: &str) -> ByteString {
-    let json = codec::behind_namespace(text);
+    let json = codec::after_namespace(text);
     let mut out = String::with_capacity(text.len() * 2);
     out.push_str(&text[..text.len() - json.len()]);
     for character in json.chars() {

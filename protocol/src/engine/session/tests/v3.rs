@@ -7,7 +7,7 @@ fn pong() -> Output {
 }
 
 impl Rig {
-    fn old(transport: Transport) -> Rig {
+    fn v3(transport: Transport) -> Rig {
         let now = start();
         let sid = Sid::mint(1, 2, 3, Revision::V3, [4; 12], &SidKey::new(b"test"));
         let mut rig = Rig { session: Session::new(Arc::new(config()), transport, &sid, now), now };
@@ -20,32 +20,32 @@ impl Rig {
 }
 
 #[test]
-fn a_client_that_pings_is_answered_and_lives_for_ever() {
-    let mut rig = Rig::old(Transport::WebSocket);
+fn a_client_that_pings_gets_pongs_and_stays_connected() {
+    let mut rig = Rig::v3(Transport::WebSocket);
     for _ in 0..1000 {
-        rig.pass(499);
+        rig.advance(499);
         rig.ws("2");
         assert_eq!(rig.outputs(), [pong()]);
     }
 }
 
 #[test]
-fn a_client_that_does_not_ping_is_dead_after_interval_and_timeout_and_is_never_asked() {
+fn a_client_that_does_not_ping_times_out_and_is_never_pinged() {
     for transport in [Transport::WebSocket, Transport::Polling] {
-        let mut rig = Rig::old(transport);
-        rig.pass(499);
+        let mut rig = Rig::v3(transport);
+        rig.advance(499);
         assert_eq!(rig.outputs(), []);
         rig.ws("3");
         rig.session.send(text("a client that reads is no client that pings"));
-        rig.pass(1);
+        rig.advance(1);
         assert_eq!(rig.outputs().last(), Some(&Output::Closed(CloseReason::PingTimeout)));
-        rig.assert_gone();
+        rig.assert_closed();
     }
 }
 
 #[test]
 fn packets_have_lengths_in_every_body() {
-    let mut rig = Rig::old(Transport::Polling);
+    let mut rig = Rig::v3(Transport::Polling);
     rig.get();
     assert_eq!(rig.post("1:26:4hello2:4€"), Ok(()));
     rig.session.send(text("é"));
@@ -57,7 +57,7 @@ fn packets_have_lengths_in_every_body() {
 
 #[test]
 fn an_upgrade_is_the_same_and_its_frames_have_types() {
-    let mut rig = Rig::old(Transport::Polling);
+    let mut rig = Rig::v3(Transport::Polling);
     rig.session.handle_websocket_opened(rig.now).unwrap();
     rig.ws("2probe");
     rig.get();
@@ -72,7 +72,7 @@ fn an_upgrade_is_the_same_and_its_frames_have_types() {
 
 #[test]
 fn a_client_that_pings_and_never_polls_is_closed_when_its_buffer_overflows() {
-    let mut rig = Rig::old(Transport::Polling);
+    let mut rig = Rig::v3(Transport::Polling);
     let pings = "1:2".repeat(8);
     let posts = (0..100_000).take_while(|_| rig.post(&pings).is_ok() && !rig.session.is_closed());
     assert!(posts.count() < 40_000, "the per-packet overhead of pongs was not counted");

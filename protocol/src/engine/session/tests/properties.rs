@@ -17,7 +17,7 @@ enum Step {
     WebSocket(&'static str),
     CloseWebSocket,
     Send(usize),
-    Pass(u64),
+    Advance(u64),
     Drain,
     Close(CloseReason),
 }
@@ -38,14 +38,14 @@ fn any_step() -> impl Strategy<Value = Step> {
         6 => texts().prop_map(Step::WebSocket),
         1 => Just(Step::CloseWebSocket),
         6 => (1_usize..20).prop_map(Step::Send),
-        3 => (0_u64..250).prop_map(Step::Pass),
+        3 => (0_u64..250).prop_map(Step::Advance),
         6 => Just(Step::Drain),
         1 => prop::sample::select(reasons).prop_map(Step::Close),
     ]
 }
 
 /// A model of the client and driver. It counts sent and received messages and checks the invariants.
-struct World {
+struct Model {
     rig: Rig,
     open_polls: usize,
     sent: usize,
@@ -56,8 +56,8 @@ struct World {
     closed: bool,
 }
 
-impl World {
-    fn take(&mut self, step: &Step) {
+impl Model {
+    fn apply(&mut self, step: &Step) {
         let now = self.rig.now;
         match step {
             // A refused second poll leaves the first poll waiting for its response.
@@ -89,7 +89,7 @@ impl World {
                 (self.sent..).take(*count).for_each(|n| self.rig.session.send(text(&n.to_string())));
                 self.sent += count;
             }
-            Step::Pass(milliseconds) => self.rig.pass(*milliseconds),
+            Step::Advance(milliseconds) => self.rig.advance(*milliseconds),
             Step::Drain => self.drain(),
             Step::Close(reason) => {
                 self.rig.session.close(*reason, now);
@@ -107,12 +107,12 @@ impl World {
                     self.open_polls -= 1;
                     assert!(!body.is_empty());
                     assert!(!body.ends_with("\x1e1"), "the close packet shares a response");
-                    body.split('\x1e').for_each(|packet| self.see(packet));
+                    body.split('\x1e').for_each(|packet| self.check_received(packet));
                 }
                 Output::WebSocket(packet) => {
                     let mut text = Vec::new();
                     packet.encode(&mut text);
-                    self.see(std::str::from_utf8(&text).unwrap());
+                    self.check_received(std::str::from_utf8(&text).unwrap());
                 }
                 Output::Message(Message::Text(text)) => {
                     // A bare `4` by POST is the only message without a number.
@@ -128,7 +128,7 @@ impl World {
         }
     }
 
-    fn see(&mut self, packet: &str) {
+    fn check_received(&mut self, packet: &str) {
         if let Some(number) = packet.strip_prefix('4') {
             assert_eq!(number, self.seen.to_string(), "order of what the server sent");
             self.seen += 1;
@@ -140,7 +140,7 @@ impl World {
         self.drain();
         for _ in 0..self.sent {
             if self.rig.session.transport() == Transport::Polling && self.rig.session.buffered_bytes() > 0 {
-                self.take(&Step::Get);
+                self.apply(&Step::Get);
                 self.drain();
             }
         }
@@ -153,25 +153,25 @@ proptest! {
     #[test]
     fn nothing_is_lost_reordered_or_left_unanswered(steps in prop::collection::vec(any_step(), 0..60)) {
         let rig = Rig::with(Transport::Polling, config());
-        let mut world = World { rig, open_polls: 0, sent: 0, seen: 0, posted: 0, delivered: 0, closing: false, closed: false };
+        let mut model = Model { rig, open_polls: 0, sent: 0, seen: 0, posted: 0, delivered: 0, closing: false, closed: false };
         for step in &steps {
-            world.take(step);
+            model.apply(step);
         }
-        world.settle();
-        prop_assert_eq!(world.closed, world.rig.session.is_closed(), "`Output::Closed` is produced exactly when the session ends");
-        if world.closed || world.rig.session.transport() == Transport::WebSocket {
-            prop_assert_eq!(world.open_polls, 0, "a poll is left open");
+        model.settle();
+        prop_assert_eq!(model.closed, model.rig.session.is_closed(), "`Output::Closed` is produced exactly when the session ends");
+        if model.closed || model.rig.session.transport() == Transport::WebSocket {
+            prop_assert_eq!(model.open_polls, 0, "a poll is left open");
         }
-        if world.closed {
-            prop_assert_eq!(world.rig.session.poll_timeout(), None);
-            prop_assert_eq!(world.rig.session.buffered_bytes(), 0);
-        } else if !world.closing {
-            prop_assert_eq!(world.seen, world.sent, "every message arrived");
+        if model.closed {
+            prop_assert_eq!(model.rig.session.poll_timeout(), None);
+            prop_assert_eq!(model.rig.session.buffered_bytes(), 0);
+        } else if !model.closing {
+            prop_assert_eq!(model.seen, model.sent, "every message arrived");
         }
         // Closing drops received messages that the driver has not taken, so some may never be delivered.
-        prop_assert!(world.delivered <= world.posted);
-        if !world.closing {
-            prop_assert_eq!(world.delivered, world.posted, "every accepted message was delivered");
+        prop_assert!(model.delivered <= model.posted);
+        if !model.closing {
+            prop_assert_eq!(model.delivered, model.posted, "every accepted message was delivered");
         }
     }
 }
