@@ -92,8 +92,8 @@ impl Budget {
         Budget { max_bytes, retention_ms: u64::try_from(retention.as_millis()).unwrap_or(u64::MAX) }
     }
 
-    /// The size of a segment in a store of `used` bytes. Without a limit it follows the content, so that an imported store
-    /// suits any `max_bytes` that can hold it.
+    /// The size of a segment in a store of `used` bytes. Without a limit it follows the content, so that an imported
+    /// store suits any `max_bytes` that can hold it.
     pub(crate) fn segment_bytes(&self, used: u64) -> u64 {
         let store = if self.max_bytes > LIMITED_BYTES_MAX { (used * 2).max(16 << 20) } else { self.max_bytes };
         (store / SEGMENTS_PER_STORE).clamp(SEGMENT_BYTES_MIN, SEGMENT_BYTES_MAX)
@@ -128,8 +128,9 @@ impl Budget {
         Space { capacity, slack: self.reserve(), quarantined: overhead.map_or(0, |it| it.quarantined), totals }
     }
 
-    /// The segments to reclaim next, the most profitable first. Their live records take at most the reserve, unless a single
-    /// segment is larger, and never more than `free`. The logs that compaction holds in memory are bounded by the reserve too.
+    /// The segments to reclaim next, the most profitable first. Their live records take at most the reserve, unless a
+    /// single segment is larger, and never more than `free`. The logs that compaction holds in memory are bounded by
+    /// the reserve too.
     pub(crate) fn victims(&self, segments: &Segments, trigger: Trigger, free: u64) -> Vec<u64> {
         let totals = segments.totals();
         let segment_bytes = self.segment_bytes(totals.bytes);

@@ -1,10 +1,10 @@
 //! A checkpoint: the state of the store at one position of its log, and its form as rows of the catalog.
 //!
 //! Invariants:
-//! - A checkpoint and the frames after it describe the whole store. Frames before it matter only for their live records, so
-//!   a segment without live records can be deleted, whatever markers and forgets it holds.
-//! - A row is at most about 800 bytes long. sled keeps up to 17 rows in a page, and moves large pages into blob files that it
-//!   does not reliably delete.
+//! - A checkpoint and the frames after it describe the whole store. Frames before it matter only for their live
+//!   records, so a segment without live records can be deleted, whatever markers and forgets it holds.
+//! - A row is at most about 800 bytes long. sled keeps up to 17 rows in a page, and moves large pages into blob files
+//!   that it does not reliably delete.
 
 use std::collections::BTreeMap;
 

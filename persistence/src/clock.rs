@@ -39,8 +39,8 @@ impl WallClock {
     }
 }
 
-/// The time by which a running store expires records. Expiry cannot be undone, so this follows a forward jump of the wall
-/// clock only after [`JUMP_ACCEPTED_AFTER`], and advances with monotonic time until then.
+/// The time by which a running store expires records. Expiry cannot be undone, so this follows a forward jump of the
+/// wall clock only after [`JUMP_ACCEPTED_AFTER`], and advances with monotonic time until then.
 #[derive(Debug)]
 pub(crate) struct ExpiryClock {
     /// The last wall time that was accepted.

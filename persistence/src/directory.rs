@@ -1,9 +1,10 @@
 //! A data directory: its lock, its generation file, and bringing the store in it to the current schema.
 //!
 //! Invariants:
-//! - One process holds the directory, by a lock on a file in it. A directory that was deleted and made again is locked again.
-//! - A migration builds the new store in `migration-new` and leaves the old one valid until it swaps the two by renaming. After
-//!   a crash at any point, the next start either repeats the migration or completes the swap.
+//! - One process holds the directory, by a lock on a file in it. A directory that was deleted and made again is locked
+//!   again.
+//! - A migration builds the new store in `migration-new` and leaves the old one valid until it swaps the two by
+//!   renaming. After a crash at any point, the next start either repeats the migration or completes the swap.
 
 use std::{
     fs::{self, File, TryLockError},
@@ -63,8 +64,8 @@ impl Directory {
         Options { segment_bytes: DEFAULT_SEGMENT_BYTES, cache_bytes: self.config.cache_bytes, timeout }
     }
 
-    /// Fails for a while if the directory is on another file system than before and holds no store. That is what an unmounted
-    /// volume looks like, and starting empty there would make the real store useless when it returns.
+    /// Fails for a while if the directory is on another file system than before and holds no store. That is what an
+    /// unmounted volume looks like, and starting empty there would make the real store useless when it returns.
     fn wait_for_mount(&mut self) -> Result<(), Fault> {
         let has_store = self.path(STORE_DIR).exists();
         if let (Some((device, attempts @ 1..)), Ok(found)) = (&mut self.mount, fs::metadata(&self.config.dir))

@@ -145,8 +145,8 @@ impl Disk {
         Ok(stored)
     }
 
-    /// Writes one frame, without a sync. `applied` runs while the index is still locked, so that a reader finds each write
-    /// either in the queue or in the index.
+    /// Writes one frame, without a sync. `applied` runs while the index is still locked, so that a reader finds each
+    /// write either in the queue or in the index.
     pub(crate) fn append(&self, writes: &[Write], now_ms: u64, applied: impl FnOnce(&Index)) -> Result<(), Fault> {
         let items: Vec<Item<'_>> = writes.iter().map(Write::item).collect();
         let (end, number) = {
@@ -245,7 +245,8 @@ impl Disk {
         Ok(())
     }
 
-    /// Fails if a file of the last checkpoint is missing or too short. Only the thread that saves checkpoints may call it.
+    /// Fails if a file of the last checkpoint is missing or too short. Only the thread that saves checkpoints may call
+    /// it.
     pub(crate) fn check_files(&self) -> Result<(), Fault> {
         let saved = Arc::clone(&lock(&self.saved));
         saved.check_files(&self.watchdog.run_steps("listing of the files", |_| Ok(self.volume.list()?))?)

@@ -1,7 +1,7 @@
 //! The volume on disk: segments in `segments/`, and the catalog beside them.
 //!
-//! Invariant: no segment file stays open between calls. A store of any size therefore needs few file descriptors, and a file
-//! that was deleted is noticed at its next use.
+//! Invariant: no segment file stays open between calls. A store of any size therefore needs few file descriptors, and a
+//! file that was deleted is noticed at its next use.
 
 use std::{
     collections::BTreeMap,

@@ -2,8 +2,8 @@
 //!
 //! It keeps generations rising when the store is lost, and reveals a store that was replaced by an older copy.
 //!
-//! Invariant: the file is `<number> <crc32 in hex>`. A number without a valid checksum may have a flipped digit, so it never
-//! causes the quarantine of a store that has a generation, and never moves the generation far ahead of the clock.
+//! Invariant: the file is `<number> <crc32 in hex>`. A number without a valid checksum may have a flipped digit, so it
+//! never causes the quarantine of a store that has a generation, and never moves the generation far ahead of the clock.
 
 use crate::{codec::checksum, error::Fault};
 

@@ -90,7 +90,8 @@ pub const SPACE_FACTOR: u64 = 4;
 pub struct Config {
     /// The data directory. The store lives in `history` below it, damaged ones in `quarantine-<n>`.
     pub dir: PathBuf,
-    /// A record is dropped within ten seconds after its [`Record::time_ms`] is this old, or earlier if the store is full.
+    /// A record is dropped within ten seconds after its [`Record::time_ms`] is this old, or earlier if the store is
+    /// full.
     pub retention: Duration,
     /// The limit on the total size of the files, including quarantined stores. A full store first reclaims the space of
     /// dead records, and then evicts the oldest live ones.
@@ -100,8 +101,8 @@ pub struct Config {
     /// The limit on bytes that are accepted but not yet durable. Beyond it, appends fail with
     /// [`AppendError::QueueFull`].
     pub queue_bytes: usize,
-    /// How long sled may take to open a small database on a disk that responds, before that database counts as damaged; at
-    /// least ten seconds. Loading the history has no time limit.
+    /// How long sled may take to open a small database on a disk that responds, before that database counts as damaged;
+    /// at least ten seconds. Loading the history has no time limit.
     pub open_timeout: Duration,
     /// The limit of sled's page cache, in bytes.
     pub cache_bytes: u64,
@@ -145,8 +146,8 @@ pub struct Record {
     pub slot: u16,
     /// The room key: the namespace, a zero byte and the room name; 1 to [`ROOM_BYTES_MAX`] bytes.
     pub room: Bytes,
-    /// Offset in the slot. Records may arrive in any order, and a later one supersedes an earlier one with the same slot,
-    /// room and offset.
+    /// Offset in the slot. Records may arrive in any order, and a later one supersedes an earlier one with the same
+    /// slot, room and offset.
     pub n: u64,
     /// The wall time of the message in Unix milliseconds. Expiry and eviction remove the oldest records first.
     pub time_ms: u64,

@@ -2,8 +2,8 @@
 //!
 //! Invariants:
 //! - Only damage leads to a quarantine. A slow, full or read-only disk, a held lock and a newer schema never do.
-//! - A reopen continues from the checkpoint in memory and cuts the log after the last durable frame. Later writes are still
-//!   queued and are written again, because a failed sync leaves their state on disk unknown.
+//! - A reopen continues from the checkpoint in memory and cuts the log after the last durable frame. Later writes are
+//!   still queued and are written again, because a failed sync leaves their state on disk unknown.
 //! - If durable writes are missing at a reopen, the store starts empty rather than continue after a gap.
 
 use std::{

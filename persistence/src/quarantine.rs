@@ -2,7 +2,8 @@
 //!
 //! Invariants:
 //! - Moving a store aside is one rename: the files are whole in one place or the other.
-//! - At most [`STORES_MAX`] stores are kept. They count against `max_bytes`, and are deleted when history needs their space.
+//! - At most [`STORES_MAX`] stores are kept. They count against `max_bytes`, and are deleted when history needs their
+//!   space.
 
 use std::{
     fs, io,
@@ -14,8 +15,8 @@ use crate::fsutil;
 const PREFIX: &str = "quarantine-";
 const STORES_MAX: usize = 2;
 
-/// Moves `store` to the next free `quarantine-<n>` in `dir` and returns that path. A store that is larger than `max_bytes`
-/// is deleted there at once.
+/// Moves `store` to the next free `quarantine-<n>` in `dir` and returns that path. A store that is larger than
+/// `max_bytes` is deleted there at once.
 pub(crate) fn move_aside(dir: &Path, store: &Path, max_bytes: u64) -> io::Result<PathBuf> {
     let number = fsutil::numbered(dir, PREFIX)?.last().map_or(1, |(newest, _)| newest.saturating_add(1));
     let path = dir.join(format!("{PREFIX}{number}"));

@@ -287,7 +287,8 @@ impl Queue {
         state.durable_frame
     }
 
-    /// Turns the queued markers into no-ops after the store lost its content: a marker must not outlive the writes before it.
+    /// Turns the queued markers into no-ops after the store lost its content: a marker must not outlive the writes
+    /// before it.
     pub(crate) fn void_markers(&self) {
         for (write, _) in &mut lock(&self.state).writes {
             if let Write::Marker(slot, _) = write {

@@ -62,7 +62,8 @@ impl Overlay {
             || self.records.get(&header.n).is_some_and(|records| records.iter().any(|it| it.room == header.room))
     }
 
-    /// The stored records that are not hidden, merged with the queued ones. Both are in the order that `descending` names.
+    /// The stored records that are not hidden, merged with the queued ones. Both are in the order that `descending`
+    /// names.
     fn merge<'a>(
         &'a self,
         stored: impl Iterator<Item = Candidate<'a>>,
@@ -256,8 +257,9 @@ fn select_room(index: &Index, overlay: &Overlay, query: &Query, selection: &mut 
     false
 }
 
-/// Selects the records of a slot from `offsets.start` on. If the page fills up before the slot ends, it returns the last
-/// offset in the page. A page ends only after an offset below `offsets.end`, and never between two records of one offset.
+/// Selects the records of a slot from `offsets.start` on. If the page fills up before the slot ends, it returns the
+/// last offset in the page. A page ends only after an offset below `offsets.end`, and never between two records of one
+/// offset.
 fn select_slot(
     index: &Index,
     overlay: &Overlay,

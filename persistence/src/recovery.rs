@@ -3,8 +3,8 @@
 //! Invariants:
 //! - Everything that the checkpoint lists was synced, so any defect in it is damage.
 //! - After the checkpoint, the first frame that is missing or incomplete ends the log: that is what a crash leaves.
-//! - Only logs are read in full. Of the bodies, those after the checkpoint and the newest [`VERIFIED_BYTES`] are verified
-//!   here, and all others when they are read.
+//! - Only logs are read in full. Of the bodies, those after the checkpoint and the newest [`VERIFIED_BYTES`] are
+//!   verified here, and all others when they are read.
 
 use std::{collections::BTreeMap, ops::Range};
 

@@ -1,7 +1,7 @@
 //! A session: the use of one open disk, from its open until it fails, stalls for too long or is closed.
 //!
-//! Invariant: the first fault of any thread ends the session. The supervisor does not wait for its threads, because one of
-//! them may be blocked for ever; each ends at its next use of the disk or the queue.
+//! Invariant: the first fault of any thread ends the session. The supervisor does not wait for its threads, because one
+//! of them may be blocked for ever; each ends at its next use of the disk or the queue.
 
 use std::{
     sync::{Arc, Mutex, atomic::Ordering::Relaxed},

@@ -5,12 +5,14 @@ use std::{
     time::Duration,
 };
 
-/// Locks a mutex even if a thread panicked while holding it. Such a panic ends the session, whose state is then discarded.
+/// Locks a mutex even if a thread panicked while holding it. Such a panic ends the session, whose state is then
+/// discarded.
 pub(crate) fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-/// A counter of notifications. A thread reads it, checks its condition, and then waits for it to change, so it misses none.
+/// A counter of notifications. A thread reads it, checks its condition, and then waits for it to change, so it misses
+/// none.
 #[derive(Debug, Default)]
 pub(crate) struct Signal {
     count: Mutex<u64>,

@@ -184,7 +184,8 @@ fn is_responsive(dir: &Path) -> io::Result<bool> {
     Ok(clock::now().saturating_duration_since(start) < RESPONSIVE)
 }
 
-/// Runs a call into sled and turns a panic into damage. After an error the database is only dropped, which is unwind safe.
+/// Runs a call into sled and turns a panic into damage. After an error the database is only dropped, which is unwind
+/// safe.
 fn guard<T>(call: impl FnOnce() -> sled::Result<T>) -> Result<T, Fault> {
     let outcome = catch_unwind(AssertUnwindSafe(call)).map_err(|panic| {
         let text = panic.downcast_ref::<String>().map(String::as_str);

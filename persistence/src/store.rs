@@ -49,13 +49,13 @@ pub(crate) struct Settings {
     pub(crate) tick: Duration,
 }
 
-/// Opens the store of `kind` and starts its threads. `now_ms` is the present time in Unix milliseconds: the generation is at
-/// least that, and the clock by which records expire starts there.
+/// Opens the store of `kind` and starts its threads. `now_ms` is the present time in Unix milliseconds: the generation
+/// is at least that, and the clock by which records expire starts there.
 ///
-/// A store of schema 2 or 3 is migrated. One that is damaged is moved to `quarantine-<n>` (the newest two are kept while
-/// `max_bytes` has room for them) and an empty one is started, which [`Opened::quarantined`] reports. A disk that cannot be
-/// used for now (full, read-only, no permission) is no error: [`Store::status`] is degraded, [`Opened::heads`] is `None`,
-/// and the store opens when it can.
+/// A store of schema 2 or 3 is migrated. One that is damaged is moved to `quarantine-<n>` (the newest two are kept
+/// while `max_bytes` has room for them) and an empty one is started, which [`Opened::quarantined`] reports. A disk that
+/// cannot be used for now (full, read-only, no permission) is no error: [`Store::status`] is degraded,
+/// [`Opened::heads`] is `None`, and the store opens when it can.
 ///
 /// # Errors
 /// See [`OpenError`]; nothing is left running.
@@ -149,8 +149,9 @@ impl Store {
         self.0.queue.push(writes, Some(self.0.queue_bytes))
     }
 
-    /// Like [`Store::append`], but the queue has no limit: the caller applies backpressure from [`Store::queued_bytes`].
-    /// A record that is larger than the whole store is evicted at once, with the earlier records of its room.
+    /// Like [`Store::append`], but the queue has no limit: the caller applies backpressure from
+    /// [`Store::queued_bytes`]. A record that is larger than the whole store is evicted at once, with the earlier
+    /// records of its room.
     ///
     /// # Errors
     /// [`AppendError::Closed`], or a record has an invalid room key or a body over 1 GiB.
@@ -158,8 +159,8 @@ impl Store {
         self.0.queue.push(to_writes(records)?, None)
     }
 
-    /// Requests records of a room. `reply` runs on a thread of the store and must not block. It is called exactly once if
-    /// this returned `Ok`, and never otherwise.
+    /// Requests records of a room. `reply` runs on a thread of the store and must not block. It is called exactly once
+    /// if this returned `Ok`, and never otherwise.
     ///
     /// # Errors
     /// [`ReadError::QueueFull`] and [`ReadError::Closed`] at once; [`ReadError::Failed`] only through the reply.
@@ -187,8 +188,8 @@ impl Store {
     }
 
     /// Requests about `max_bytes` of the live records of one slot whose `n` is above `after`, in ascending `n`.
-    /// [`ScanPage::next`] is the last `n` of the page if more follow, and a page never ends between two records with the
-    /// same `n`. The cost is proportional to what is returned.
+    /// [`ScanPage::next`] is the last `n` of the page if more follow, and a page never ends between two records with
+    /// the same `n`. The cost is proportional to what is returned.
     ///
     /// # Errors
     /// As [`Store::read`].
@@ -220,8 +221,8 @@ impl Store {
         self.0.queue.push(vec![Write::Forget(slot, Bytes::new())], None)
     }
 
-    /// Stores `value` for `slot`, replacing the one before, until the next [`open`] returns it in [`Opened::meta`]. A full
-    /// queue does not refuse it. In a full store it displaces the oldest history.
+    /// Stores `value` for `slot`, replacing the one before, until the next [`open`] returns it in [`Opened::meta`]. A
+    /// full queue does not refuse it. In a full store it displaces the oldest history.
     ///
     /// # Errors
     /// [`AppendError::Closed`], or [`AppendError::TooLarge`] for more than 1 GiB.
@@ -230,8 +231,8 @@ impl Store {
         self.0.queue.push(vec![Write::meta(slot, value)], None)
     }
 
-    /// Sets the marker of a slot. It survives restarts and crashes until it is replaced or [`Store::forget_slot`] removes it,
-    /// and it never survives a crash without the writes before it. A full queue does not refuse it.
+    /// Sets the marker of a slot. It survives restarts and crashes until it is replaced or [`Store::forget_slot`]
+    /// removes it, and it never survives a crash without the writes before it. A full queue does not refuse it.
     ///
     /// # Errors
     /// [`AppendError::Closed`], or [`AppendError::TooLarge`] for more than [`MARKER_BYTES_MAX`] bytes.
@@ -240,15 +241,16 @@ impl Store {
         self.0.queue.push(vec![Write::Marker(slot, value)], None)
     }
 
-    /// Calls `reply` exactly once: with `true` when everything accepted before is durable, or with `false` if the store is
-    /// closed or degraded, or becomes so. The commit starts without waiting for its interval.
+    /// Calls `reply` exactly once: with `true` when everything accepted before is durable, or with `false` if the store
+    /// is closed or degraded, or becomes so. The commit starts without waiting for its interval.
     ///
     /// `reply` must not block. It runs on a thread of the store, or inside this call if the answer is already known.
     pub fn confirm(&self, reply: impl FnOnce(bool) + Send + 'static) {
         self.0.queue.confirm(Box::new(reply));
     }
 
-    /// The slots that had live records or a marker when [`open`] returned. It is empty if the disk could not be used then.
+    /// The slots that had live records or a marker when [`open`] returned. It is empty if the disk could not be used
+    /// then.
     pub fn inventory(&self) -> BTreeMap<u16, SlotInventory> {
         self.0.inventory.clone()
     }
@@ -280,8 +282,8 @@ impl Store {
         self.0.queue.counters.snapshot()
     }
 
-    /// Writes everything accepted, marks the stop as clean, and ends the threads. It blocks for as long as the disk makes
-    /// progress, and gives up after ten seconds without any. Later appends and reads are refused as closed.
+    /// Writes everything accepted, marks the stop as clean, and ends the threads. It blocks for as long as the disk
+    /// makes progress, and gives up after ten seconds without any. Later appends and reads are refused as closed.
     ///
     /// # Errors
     /// See [`CloseError`]; the store is closed in every case.

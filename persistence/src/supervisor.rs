@@ -2,8 +2,8 @@
 //!
 //! Invariants:
 //! - While a session runs, this thread does no I/O, so it notices a blocked call of any other thread.
-//! - A call that has not returned after [`STALL_TICKS`] degrades the store until it returns. If it takes much longer, the
-//!   session is abandoned and a new one writes everything that was not durable to new files.
+//! - A call that has not returned after [`STALL_TICKS`] degrades the store until it returns. If it takes much longer,
+//!   the session is abandoned and a new one writes everything that was not durable to new files.
 
 use std::{
     io,
@@ -61,8 +61,8 @@ impl Supervisor {
         Ok(Supervisor { queue, opener, reader, clock, commit_interval, tick, abandon_ticks, backoff })
     }
 
-    /// Starts a session on the disk of the first open, or goes on without one, and then starts the thread. `done` receives
-    /// the result of the stop.
+    /// Starts a session on the disk of the first open, or goes on without one, and then starts the thread. `done`
+    /// receives the result of the stop.
     pub(crate) fn spawn(
         mut self,
         disk: Result<Disk, Fault>,

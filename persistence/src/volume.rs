@@ -22,7 +22,8 @@ pub(crate) struct Overhead {
 }
 
 impl Overhead {
-    /// The size to which the catalog may grow if its rows take `row_bytes`. sled writes a page several times while it fills.
+    /// The size to which the catalog may grow if its rows take `row_bytes`. sled writes a page several times while it
+    /// fills.
     pub(crate) fn catalog_allowance(row_bytes: u64) -> u64 {
         4 * row_bytes + 128 * 1024
     }
@@ -34,7 +35,8 @@ impl Overhead {
     }
 }
 
-/// Called between the steps of a long operation. It shows that the disk responds, and fails if the operation is abandoned.
+/// Called between the steps of a long operation. It shows that the disk responds, and fails if the operation is
+/// abandoned.
 pub(crate) type Progress<'a> = &'a dyn Fn() -> Result<(), Fault>;
 
 /// The segments and the catalog of one store. Several threads call it at once, and any call may block.

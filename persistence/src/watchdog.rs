@@ -2,8 +2,8 @@
 //!
 //! Invariants:
 //! - The age of a call is counted in ticks of the supervisor, not in time. A process that was suspended sees no stall.
-//! - After [`Watchdog::fence`] no further call starts. A call in progress may still complete, which is harmless: it concerns
-//!   files that the next session never appends to.
+//! - After [`Watchdog::fence`] no further call starts. A call in progress may still complete, which is harmless: it
+//!   concerns files that the next session never appends to.
 
 use std::{
     collections::BTreeMap,

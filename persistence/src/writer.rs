@@ -1,8 +1,9 @@
-//! The two threads that make accepted writes durable: the writer appends them to the files, and the syncer syncs the files.
+//! The two threads that make accepted writes durable: the writer appends them to the files, and the syncer syncs the
+//! files.
 //!
 //! Invariants:
-//! - The writer never waits for a sync unless the store is completely full. What it has passed to the kernel survives a killed
-//!   process, so a kill loses one commit interval however slow the syncs are.
+//! - The writer never waits for a sync unless the store is completely full. What it has passed to the kernel survives a
+//!   killed process, so a kill loses one commit interval however slow the syncs are.
 //! - A batch is written only when it fits into `max_bytes`. Until then the writer waits for the reclaimer.
 
 use std::{sync::atomic::Ordering::Relaxed, time::Duration};

@@ -51,7 +51,8 @@ struct Chunk {
     count: usize,
     last_key: (u64, u32),
     oldest: Age,
-    /// A filter with one bit per room number modulo 64, which lets a read of a quiet room skip the chunks of a busy one.
+    /// A filter with one bit per room number modulo 64, which lets a read of a quiet room skip the chunks of a busy
+    /// one.
     rooms: u64,
 }
 

@@ -66,8 +66,8 @@ impl Slot {
         !header.room.is_empty() && header.n <= self.state.floor_n && header.time_ms < self.state.floor_ms
     }
 
-    /// Adds a record. If it is out of order, its entry is returned and must be passed to [`Slot::merge`] before any other
-    /// change: merging many at once is much cheaper than inserting each.
+    /// Adds a record. If it is out of order, its entry is returned and must be passed to [`Slot::merge`] before any
+    /// other change: merging many at once is much cheaper than inserting each.
     pub(super) fn insert(
         &mut self,
         header: &Header<'_>,
@@ -114,8 +114,9 @@ impl Slot {
         self.release(&removed, segments);
     }
 
-    /// Removes the records up to `cutoff` and returns their count. A record stays while a younger one precedes it in its
-    /// room. A record dated after `future_ms` came from a wrong clock: it holds nothing back and goes with its successor.
+    /// Removes the records up to `cutoff` and returns their count. A record stays while a younger one precedes it in
+    /// its room. A record dated after `future_ms` came from a wrong clock: it holds nothing back and goes with its
+    /// successor.
     pub(super) fn trim(&mut self, cutoff: Age, future_ms: u64, removal: Removal, segments: &mut Segments) -> usize {
         let Some(last_chunk) = self.entries.chunk_ages().rposition(|oldest| oldest <= cutoff) else { return 0 };
         let (mut through, mut blocked) = (vec![None; self.rooms.bound()], vec![false; self.rooms.bound()]);

@@ -1,7 +1,7 @@
 //! Records that wait to enter the index, so that they can be inserted slot by slot.
 //!
-//! In a segment the slots are interleaved. Inserting in that order misses the processor's cache several times per record,
-//! which would dominate the time of an open.
+//! In a segment the slots are interleaved. Inserting in that order misses the processor's cache several times per
+//! record, which would dominate the time of an open.
 
 use super::entries::RecordLocation;
 use crate::{codec::to_usize, frame::Header};

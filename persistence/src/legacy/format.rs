@@ -2,8 +2,8 @@
 //!
 //! - A block is `version u8 | len u32 | crc u32 | sections`. Its checksum also covers its number.
 //! - A section is `slot u16 | room_len u16 | count u16 | crc u32 | room`, followed by `count` times
-//!   `n u64 | time_ms u64 | len u32 | crc u32 | body`. Each checksum continues from the one before, and the first from the
-//!   block's. A section without records forgets its room; with an empty room, its slot.
+//!   `n u64 | time_ms u64 | len u32 | crc u32 | body`. Each checksum continues from the one before, and the first from
+//!   the block's. A section without records forgets its room; with an empty room, its slot.
 //! - A journal entry is `turn u64 | after u64 | len u32 | crc u32 | block`.
 //!
 //! Invariant: decoding accepts any bytes and never panics.

@@ -76,8 +76,8 @@ impl Heartbeat {
 }
 
 impl Session {
-    /// Part of a long message arrived, or the driver is delaying the client's input. The client's pong and its upgrade packet
-    /// wait behind that input, so their deadlines are extended.
+    /// Part of a long message arrived, or the driver is delaying the client's input. The client's pong and its upgrade
+    /// packet wait behind that input, so their deadlines are extended.
     pub fn handle_upload_progress(&mut self, now: Instant) {
         self.uploading = true;
         if let Some(candidate) = &mut self.candidate {

@@ -33,8 +33,8 @@ use self::{
 use super::{Message, Packet, Revision, payload::Limits};
 use crate::sid::Sid;
 
-/// Bytes that may wait for a poll, in addition to the burst allowance and the message that crosses the limit. Beyond them the
-/// session is closed as a slow consumer.
+/// Bytes that may wait for a poll, in addition to the burst allowance and the message that crosses the limit. Beyond
+/// them the session is closed as a slow consumer.
 const BUFFERED_BYTES_MAX: usize = 8 << 20;
 
 enum Phase {

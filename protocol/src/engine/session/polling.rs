@@ -16,8 +16,9 @@ use crate::engine::{Packet, Revision, burst_allowance};
 const PACKETS_PER_RESPONSE: usize = 16;
 
 impl Session {
-    /// Lets a response hold more than 16 packets, up to `max_payload` bytes. Otherwise a client receives at most 16 packets per
-    /// round trip, and cannot keep up with a busy room. Call it only for clients that are known to accept such responses.
+    /// Lets a response hold more than 16 packets, up to `max_payload` bytes. Otherwise a client receives at most 16
+    /// packets per round trip, and cannot keep up with a busy room. Call it only for clients that are known to accept
+    /// such responses.
     pub fn allow_long_responses(&mut self) {
         self.polling.long_responses = true;
     }
