@@ -46,7 +46,12 @@ use websocket::{Invalid, is_upgrade};
 use crate::{
     metrics::{HandshakeError, RejectReason},
     server::{forward::edge, transport::Body},
-    shard::{Shard, message::Message, poll_reply::PollReply, tcp::Tcp},
+    shard::{
+        Shard,
+        message::{HttpMessage, Message},
+        poll_reply::PollReply,
+        tcp::Tcp,
+    },
     state::admission::{Newcomer, NoPlace},
     util::{clock, http_syntax, query::Query},
 };
@@ -253,7 +258,7 @@ async fn find(shard: &Rc<Shard>, sid: &str) -> Option<(Home, Sid)> {
     }
     let at = context.shard_of(&sid)?;
     let (reply, found) = oneshot::channel();
-    shard.tell(at, Message::Find { sid, reply });
+    shard.tell(at, Message::Http(HttpMessage::Find { sid, reply }));
     found.await.ok()?.then_some((Home::Shard(at), sid))
 }
 
@@ -344,7 +349,7 @@ fn hand_over(shard: &Rc<Shard>, upgraded: hyper::upgrade::Upgraded, whose: Whose
             shard.with(|gateway| gateway.adopt_websocket(&sid, tcp, rest, clock::now()));
         }
         Whose::Session(at, sid) => match tcp.detach() {
-            Ok(tcp) => shard.tell(at, Message::WebSocket { sid, tcp, rest }),
+            Ok(tcp) => shard.tell(at, Message::Http(HttpMessage::WebSocket { sid, tcp, rest })),
             Err(error) => tracing::warn!(%error, "a WebSocket could not be handed to its shard"),
         },
         Whose::Newcomer(newcomer) => {

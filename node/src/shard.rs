@@ -22,6 +22,7 @@ pub(crate) mod export;
 pub(crate) mod forwarded;
 pub(crate) mod gateway;
 pub mod handler;
+pub(crate) mod listeners;
 pub(crate) mod message;
 pub(crate) mod outbox;
 pub(crate) mod poll_reply;
@@ -109,7 +110,8 @@ impl Shard {
 
     /// Bytes that the next message of a connection may have. Never call it from inside the gateway.
     pub(crate) fn message_max(&self, key: ConnKey) -> usize {
-        self.gateway.borrow().message_max(key)
+        let gateway = self.gateway.borrow();
+        gateway.clients().message_max(gateway.env(), key)
     }
 
     /// Reports that more of a long WebSocket message has arrived. It causes no turn. Never call it from inside the gateway.
@@ -121,9 +123,9 @@ impl Shard {
     /// Never call it from inside itself.
     pub(crate) fn hear(&self, bytes: usize, late: bool, message: impl FnOnce(&mut Gateway)) {
         self.with(|gateway| {
-            gateway.set_late(late);
+            gateway.pending_mut().set_late(late);
             message(gateway);
-            gateway.set_late(false);
+            gateway.pending_mut().set_late(false);
         });
         // Counted afterwards, so that a message larger than the store's queue is not refused for its own size.
         if !late {

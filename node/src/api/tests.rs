@@ -10,7 +10,7 @@ use serde_json::{Value, json};
 use tower::ServiceExt;
 
 use super::*;
-use crate::shard::handler::NoHandler;
+use crate::shard::handler::{NoHandler, Node};
 
 struct Alone;
 
@@ -108,7 +108,7 @@ pub(super) fn state(loopback: bool) -> State {
     State {
         health: Arc::new(Health::new(&threads(), start())),
         metrics: Arc::new(Metrics::new(&threads())),
-        node: crate::app::gateway_alone("", NoHandler).unwrap().to_node(),
+        node: Node::new(crate::app::parts_alone("", NoHandler).unwrap().0),
         cluster: Arc::new(Alone),
         rebalance: Arc::new(Moves),
         stop: Arc::new(Stops::default()),

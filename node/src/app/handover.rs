@@ -15,7 +15,10 @@ use tokio::{
 };
 
 use crate::{
-    shard::{context::Context, message::Message},
+    shard::{
+        context::Context,
+        message::{AdminMessage, Message},
+    },
     state::shutdown::Urgency,
     util::clock,
 };
@@ -134,7 +137,7 @@ pub(super) async fn state(context: &Context) -> Handover {
     let mut replies = Vec::with_capacity(context.shards.len());
     for shard in &context.shards {
         let (reply, replied) = oneshot::channel();
-        shard.send(Message::Handover { reply });
+        shard.send(Message::Admin(AdminMessage::Handover { reply }));
         replies.push(replied);
     }
     let mut sum = Handover::default();

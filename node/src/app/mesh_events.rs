@@ -32,7 +32,7 @@ use crate::{
         forwarded::Forwarded,
         gateway::{Back, Report, Survey},
         handler::Audience,
-        message::Message,
+        message::{HandlerMessage, Message, PeerMessage},
     },
     state::{
         auth::Revoked,
@@ -74,7 +74,7 @@ impl Peers {
         match Direct::decode(frame) {
             Ok(direct) => {
                 if let Some(shard) = self.context.shards.get(usize::from(direct.shard)) {
-                    shard.send(Message::Direct(direct));
+                    shard.send(Message::Handler(HandlerMessage::Direct(direct)));
                 }
             }
             Err(error) => self.drop(from, &error),
@@ -86,7 +86,7 @@ impl Peers {
         match Said::decode(frame) {
             Ok(Said::Survey(survey)) => {
                 let survey = Arc::new(asked_by(from, survey));
-                self.everybody(|| Message::Survey(survey.clone()));
+                self.everybody(|| Message::Handler(HandlerMessage::Survey(survey.clone())));
             }
             Ok(Said::Report(survey::Report { shard, survey, what })) => {
                 let report = match what {
@@ -97,7 +97,7 @@ impl Peers {
                     survey::What::Silence => Report::Silence,
                 };
                 if let Some(shard) = self.context.shards.get(usize::from(shard)) {
-                    shard.send(Message::Report { from, survey, report });
+                    shard.send(Message::Handler(HandlerMessage::Report { from, survey, report }));
                 }
             }
             Err(error) => self.drop(from, &error),
@@ -124,8 +124,10 @@ impl Peers {
             return self.survey(from, frame);
         }
         match Address::peek(&frame) {
-            Ok(Address::Slot(slot)) => self.to_slot(slot, Message::PeerFrame { from, frame }),
-            Ok(Address::Everybody) => self.everybody(|| Message::PeerFrame { from, frame: frame.clone() }),
+            Ok(Address::Slot(slot)) => self.to_slot(slot, Message::Peer(PeerMessage::Frame { from, frame })),
+            Ok(Address::Everybody) => {
+                self.everybody(|| Message::Peer(PeerMessage::Frame { from, frame: frame.clone() }))
+            }
             Err(error) => self.drop(from, &error),
         }
     }
@@ -157,11 +159,11 @@ impl Peers {
             }
             Ok(Request::History { room, .. } | Request::Presence { room }) => {
                 if let Some(room) = RoomKey::from_bytes(Bytes::copy_from_slice(room)) {
-                    self.to_slot(room.slot(), Message::PeerRequest { body: body.clone(), responder });
+                    self.to_slot(room.slot(), Message::Peer(PeerMessage::Request { body: body.clone(), responder }));
                 }
             }
             Ok(Request::Copy { slot, .. } | Request::Seats { slot }) if slot < SLOTS => {
-                self.to_slot(slot, Message::PeerRequest { body: body.clone(), responder });
+                self.to_slot(slot, Message::Peer(PeerMessage::Request { body: body.clone(), responder }));
             }
             Ok(Request::Copy { slot, .. } | Request::Seats { slot }) => {
                 tracing::debug!(slot, "refused a peer's question about a slot that is none");
@@ -170,7 +172,7 @@ impl Peers {
                 let order = Order::from_wire(from, &audience, &deed);
                 // Whichever shard: it only collects what all of them do.
                 if let (Some(order), Some(shard)) = (order, self.context.shards.first()) {
-                    shard.send(Message::PeerOrder { order, responder });
+                    shard.send(Message::Peer(PeerMessage::Order { order, responder }));
                 }
             }
             Err(error) => tracing::debug!(%error, "refused a question of a peer"),
@@ -187,7 +189,7 @@ impl Peers {
         let shard = sid.and_then(|sid| Some((sid, self.context.shard_of(&sid)?)));
         if let Some((sid, shard)) = shard {
             let forwarded = Forwarded { what: errand.what, sid, pipe };
-            self.context.shards[usize::from(shard)].send(Message::Forwarded(forwarded));
+            self.context.shards[usize::from(shard)].send(Message::Peer(PeerMessage::Forwarded(forwarded)));
         }
     }
 }
@@ -217,15 +219,15 @@ impl Handler for Peers {
                         self.context.metrics.member_changes.of(event).inc();
                     });
                 }
-                self.everybody(|| Message::View(view.clone()));
+                self.everybody(|| Message::Peer(PeerMessage::View(view.clone())));
             }
             Event::LinkUp { node, generation } => {
                 tracing::info!(%node, generation, "link up");
-                self.everybody(|| Message::LinkUp { node, generation });
+                self.everybody(|| Message::Peer(PeerMessage::LinkUp { node, generation }));
             }
             Event::LinkDown { node, generation, reason } => {
                 tracing::warn!(%node, generation, reason, "link down");
-                self.everybody(|| Message::LinkDown(node));
+                self.everybody(|| Message::Peer(PeerMessage::LinkDown(node)));
             }
             Event::Frame { from, lane: _, frame } => self.frame(from, frame),
             Event::Request { from, body, responder } => self.request(from, &body, responder),

@@ -158,7 +158,7 @@ async fn catch_up(shard: Rc<Shard>, key: ConnKey, line: Rc<Line>) {
             () = line.ended() => return,
             writable = line.tcp().writable() => writable,
         };
-        if writable.is_err() || !shard.with(|gateway| gateway.handle_writable(key, &line)) {
+        if writable.is_err() || !shard.with(|gateway| gateway.fanout().handle_writable(key, &line)) {
             return;
         }
     }
@@ -176,7 +176,7 @@ async fn carry_out(shard: Rc<Shard>, Carry { order, back }: Carry) {
         }
         Giver::Question { token, patience } => {
             let carried = commands::carry_out(&context, order, patience).await;
-            shard.with(|gateway| gateway.handle_carried(token, carried));
+            shard.with(|gateway| gateway.complete_command(token, carried));
         }
     }
 }

@@ -15,7 +15,10 @@ use tokio::{sync::oneshot, time::timeout};
 use super::{Cluster, FIGURES_TIMEOUT, name};
 use crate::{
     api::{PlacementReport, SeatsReport},
-    shard::{context::Context, message::Message},
+    shard::{
+        context::Context,
+        message::{AdminMessage, Message},
+    },
     state::node::others,
     util::envelope,
 };
@@ -63,7 +66,7 @@ impl Cluster {
 async fn own(context: &Context, slot: u16) -> Option<Seats> {
     let (reply, told) = oneshot::channel();
     let shard = context.shard_of_slot(slot);
-    context.shards.get(usize::from(shard))?.send(Message::Seats { slot, reply });
+    context.shards.get(usize::from(shard))?.send(Message::Admin(AdminMessage::Seats { slot, reply }));
     timeout(FIGURES_TIMEOUT, told).await.ok()?.ok()
 }
 

@@ -3,7 +3,10 @@
 //! Invariant: what a node learns counts at once for its clients that are connected, and for those that come.
 
 use crate::{
-    shard::{context::Context, message::Message},
+    shard::{
+        context::Context,
+        message::{AdminMessage, Message},
+    },
     state::{
         auth::{Entry, Revoked},
         replicated_set::Facts,
@@ -31,7 +34,7 @@ impl Facts for Revocations<'_> {
             }
         }
         if is_new {
-            self.0.shards.iter().for_each(|shard| shard.send(Message::Revoked));
+            self.0.shards.iter().for_each(|shard| shard.send(Message::Admin(AdminMessage::Revoked)));
         }
         fits
     }

@@ -8,7 +8,11 @@ use std::time::Duration;
 use protocol::engine::session::CloseReason;
 use tokio::{sync::oneshot, time::timeout};
 
-use crate::shard::{context::Context, gateway::Shed, message::Message};
+use crate::shard::{
+    context::Context,
+    gateway::Shed,
+    message::{AdminMessage, Message},
+};
 
 /// How long a shard may take to answer.
 const PATIENCE: Duration = Duration::from_secs(1);
@@ -42,7 +46,7 @@ impl Shedder {
         let mut asked = Vec::with_capacity(shares.len());
         for (shard, count) in context.shards.iter().zip(shares) {
             let (reply, answer) = oneshot::channel();
-            shard.send(Message::Shed { count: *count, reason: self.reason, reply });
+            shard.send(Message::Admin(AdminMessage::Shed { count: *count, reason: self.reason, reply }));
             asked.push(answer);
         }
         let mut told = 0;

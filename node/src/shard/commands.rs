@@ -25,9 +25,8 @@ use crate::{
     config::Recovery,
     shard::{
         context::Context,
-        gateway::Leaving,
         handler::{Audience, text},
-        message::Message,
+        message::{HandlerMessage, Message},
     },
 };
 
@@ -37,6 +36,15 @@ pub(crate) const PAGE_MAX: u32 = 1_000;
 const PAGE_BYTES_MAX: usize = 1024 * 1024;
 /// How long a node works on another's order: whoever gave it has stopped waiting by then.
 const PEER_PATIENCE: Duration = Duration::from_secs(10);
+
+/// The scope of a server-side disconnect.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Leaving {
+    /// Only the socket leaves its namespace.
+    Namespace,
+    /// The whole connection is closed.
+    Connection,
+}
 
 /// On the wire a flush is a leave whose first room is this invalid name, followed by each room behind the same prefix. A node that
 /// does not know flushes finds no such rooms, and changes nothing.
@@ -198,7 +206,7 @@ async fn carry_out_here(context: &Context, order: &Arc<Order>) -> Done {
     let mut parts = Vec::with_capacity(context.shards.len());
     for shard in &context.shards {
         let (reply, done) = oneshot::channel();
-        shard.send(Message::Order { order: order.clone(), reply });
+        shard.send(Message::Handler(HandlerMessage::Order { order: order.clone(), reply }));
         parts.push(done);
     }
     let mut all = Vec::with_capacity(parts.len());

@@ -16,7 +16,6 @@ use protocol::{
     sid::Sid,
     socketio::{Args, Decoder, OpenEvent, Packet, Parser, TranscodeError, transcode},
 };
-use slab::Slab;
 use smallvec::SmallVec;
 use tokio::sync::oneshot;
 
@@ -29,7 +28,6 @@ use crate::{
         admission::Place,
         auth::{handshake::Headers, identity::Identity},
     },
-    util::conn_key::ConnKey,
 };
 
 /// A socket: this connection in one namespace.
@@ -232,56 +230,4 @@ impl Connection {
     pub(crate) fn socket_mut(&mut self, namespace: &str) -> Option<&mut Socket> {
         self.sockets.iter_mut().find(|socket| socket.namespace == namespace)
     }
-}
-
-/// All connections of a shard.
-#[derive(Default)]
-pub(crate) struct Connections {
-    places: Slab<(u32, Connection)>,
-    next_serial: u32,
-}
-
-impl Connections {
-    /// Keeps a connection.
-    pub(crate) fn insert(&mut self, connection: Connection) -> ConnKey {
-        self.next_serial = self.next_serial.wrapping_add(1);
-        let serial = self.next_serial;
-        let index = self.places.insert((serial, connection));
-        key(index, serial)
-    }
-
-    /// The connection, if it is still there.
-    pub(crate) fn get(&self, key: ConnKey) -> Option<&Connection> {
-        self.places
-            .get(key.index as usize)
-            .filter(|(serial, _)| *serial == key.serial)
-            .map(|(_, connection)| connection)
-    }
-
-    /// The connection, if it is still there.
-    pub(crate) fn get_mut(&mut self, key: ConnKey) -> Option<&mut Connection> {
-        let place = self.places.get_mut(key.index as usize).filter(|(serial, _)| *serial == key.serial);
-        place.map(|(_, connection)| connection)
-    }
-
-    /// Forgets the connection.
-    pub(crate) fn remove(&mut self, key: ConnKey) -> Option<Connection> {
-        self.get(key)?;
-        self.places.try_remove(key.index as usize).map(|(_, connection)| connection)
-    }
-
-    /// All connections.
-    pub(crate) fn iter(&self) -> impl Iterator<Item = (ConnKey, &Connection)> {
-        self.places.iter().map(|(index, (serial, connection))| (key(index, *serial), connection))
-    }
-
-    /// All connections.
-    pub(crate) fn iter_mut(&mut self) -> impl Iterator<Item = (ConnKey, &mut Connection)> {
-        self.places.iter_mut().map(|(index, (serial, connection))| (key(index, *serial), connection))
-    }
-}
-
-fn key(index: usize, serial: u32) -> ConnKey {
-    // A process holds far fewer than 2³² descriptors.
-    ConnKey { index: u32::try_from(index).unwrap_or(u32::MAX), serial }
 }

@@ -1,354 +1,358 @@
-//! One shard's gateway: clients on one side, rooms of the whole cluster on the other.
+//! The state machine of one shard, between its clients and the rooms of the cluster.
 //!
-//! This is the only struct that knows connections, rooms, slots and store, and its verbs are the product's: join, leave,
-//! publish, read history. Everything in it happens on the shard's thread, in the order things arrived; what others must
-//! do (tasks, other shards, the mesh, the store) leaves as batches at the end of a turn.
+//! [`Gateway`] receives inputs one at a time on the shard's thread. Their effects are collected, and leave in batches
+//! when [`Gateway::turn`] runs. The code has three layers:
+//!
+//! 1. **Components** are the fields of `Gateway`. Each keeps its state private and knows nothing of the gateway.
+//! 2. **Views** borrow the components that one job needs: [`Members`], [`Unicast`], [`Fanout`], [`Presence`],
+//!    [`Reader`] (history and presence reads) and [`Records`]. A view cannot call the handler or close a connection.
+//! 3. **`Gateway`** coordinates them, with one file for each input source or operation:
+//!
+//! | File | Job |
+//! |---|---|
+//! | `sessions` | Input from the transports: Engine.IO sessions |
+//! | `sockets` | Socket.IO packets: connect, event, disconnect |
+//! | `inbox` | Messages from other threads |
+//! | `calls` | Calls into the handler |
+//! | `publish` | A publish, from request to reply |
+//! | `join` | A join, from request to reply, and a leave |
+//! | `reconnect` | Connection state recovery |
 //!
 //! Invariants:
-//! - whoever asked is answered once: by the slot through `handle_answer`, or at once by a refusal;
-//! - membership changes only between turns of a room, so that a newcomer sees exactly what comes after its answer;
-//! - nothing here waits.
+//! - Every request gets exactly one reply, and never inside the call that made the request.
+//! - A room's membership changes only between deliveries, so a new member receives exactly the messages that follow
+//!   the reply to its join.
+//! - When a turn ends, all output has left, except to members of rooms that are larger than a turn's quota.
+//! - Nothing here blocks or awaits.
 
-use std::{
-    cmp::Reverse,
-    collections::{BinaryHeap, HashMap},
-    rc::Rc,
-    sync::Arc,
-    time::Instant,
-};
+use std::{collections::BTreeMap, sync::Arc, time::Instant};
 
 use bytes::Bytes;
-use bytestring::ByteString;
 use mesh::{
-    NodeId,
-    room::RoomKey,
-    slot::{Handover, Slots, Stamp, Want},
+    SendError,
+    slot::{Answer, Slots},
+    wire::message::Refusal,
 };
-use persistence::Record;
-use protocol::sid::Sid;
-use slab::Slab;
 use tokio::sync::oneshot;
 
+use self::{
+    acks::ClientAcks,
+    broadcast_acks::BroadcastAcks,
+    clients::Clients,
+    commands::Commands,
+    env::Env,
+    fanout::Fanout,
+    handler_queues::HandlerQueues,
+    history::Reader,
+    members::Members,
+    outgoing::Outgoing,
+    overload::Overload,
+    pending::{Pending, Question},
+    presence::Presence,
+    quota::Quota,
+    records::{RecordSchedule, Records},
+    slots::SlotDriver,
+    unicast::Unicast,
+    webhooks::WebhookEvents,
+};
 use crate::{
-    shard::{
-        commands::Order,
-        connection::Connections,
-        context::Context,
-        counters::Tally,
-        export::Outward,
-        forwarded::Forwarded,
-        handler::{Refused, Then},
-        message::Message,
-        outbox::behind_max,
-        room::{Manner, RoomId, Rooms},
-        ws_writer::Line,
-    },
-    state::settings::Settings,
-    util::{
-        clock,
-        conn_key::{ConnKey, OwnMap},
-    },
+    metrics::RejectReason,
+    shard::{context::Context, counters::Tally, handler::Outcome, message::SlotEvent, outbox::behind_max, room::Rooms},
+    util::clock,
 };
 
-mod answers;
-mod application;
-mod asks;
-mod count;
-mod direct;
+mod acks;
+mod broadcast_acks;
+mod calls;
+mod clients;
+mod commands;
+mod env;
 mod epochs;
 mod expiry;
 mod fanout;
+mod handler_queues;
+mod history;
 mod inbox;
-mod later;
-mod limits;
-mod listeners;
-mod marked;
-mod orders;
-mod outward;
+mod input_limits;
+mod join;
+mod members;
+mod outgoing;
 mod overlap;
+mod overload;
+mod pending;
 mod presence;
+mod publish;
 mod quota;
-mod recoverable;
-mod returning;
+mod reconnect;
+mod records;
 mod sessions;
-mod settling;
-mod shed;
+mod slots;
 mod sockets;
-mod store;
-mod surveys;
-mod turn;
-mod verbs;
+mod unicast;
 mod webhooks;
 
-pub use asks::AskError;
-pub(crate) use asks::Waiter;
-pub(crate) use direct::Errand;
-pub(crate) use later::Awaited;
-pub(crate) use listeners::{Ear, Sound, Sounds, ear};
-pub(crate) use orders::{Carry, Giver, Speaker};
+pub use acks::AskError;
+pub(crate) use acks::Waiter;
+pub use broadcast_acks::Answers;
+pub(crate) use broadcast_acks::{AckSink, Back, Progress, Report, Survey};
+pub(crate) use calls::{Awaited, Errand};
+pub(crate) use clients::Asker;
+pub(crate) use commands::{Carry, Giver};
+pub(crate) use members::EVERYONE;
+pub(crate) use outgoing::Task;
 pub(crate) use overlap::Overlap;
-pub(crate) use shed::Shed;
-pub use surveys::Answers;
-pub(crate) use surveys::{Back, Progress, Report, Survey};
+pub(crate) use overload::Shed;
+pub(crate) use pending::{Entry, PendingRequests, Speaker};
 
-/// The socket in whose name something is asked; another one may have its place when the answer comes.
-#[derive(Clone, Debug)]
-pub(crate) struct Asker {
-    pub(crate) key: ConnKey,
-    pub(crate) namespace: ByteString,
-    /// The id its client sees.
-    pub(crate) socket: ByteString,
-}
+/// Rounds in one turn. Each round performs the work that the previous one caused; the rest waits for the next turn.
+const ROUNDS_MAX: usize = 8;
 
-/// A question of this shard that is not answered.
-struct Pending {
-    asker: Asker,
-    then: Then,
-    question: Question,
-    /// Told outside when it is answered well.
-    outward: Option<Box<Outward>>,
-}
-
-/// What was asked.
-#[derive(Debug)]
-enum Question {
-    /// Into this room, at that time.
-    Publish(RoomKey, Instant),
-    Join(JoinQuestion),
-    History(RoomKey),
-    Presence,
-    /// Sockets are told about.
-    Sockets,
-    /// Something is done with sockets.
-    Reach,
-    /// Several others, `left` of which are not answered.
-    Union {
-        left: usize,
-        refused: Option<Refused>,
-    },
-    /// Something of a session that its client can come back to.
-    Recovery(recoverable::Step),
-    /// Something that needed nobody's answer.
-    Decided,
-}
-
-#[derive(Clone, Copy, Debug)]
-struct JoinQuestion {
-    room: RoomId,
-    /// History was asked for.
-    history: bool,
-    /// History comes as events instead of in the answer.
-    replay: bool,
-    manner: Manner,
-    /// The socket left, or went, before the answer.
-    cancelled: bool,
-}
-
-/// What the open questions of one connection may weigh; beyond it the next is refused.
-const OPEN_MAX: usize = 4_096;
-/// What a question weighs that is answered with history or members: 32 of them may be open.
-const HISTORY_WEIGHT: usize = 128;
-/// What one weighs that all nodes work for and that is answered with a number: 256.
-const REACH_WEIGHT: usize = 16;
-
-impl Question {
-    fn weight(&self) -> usize {
-        match self {
-            Question::Publish(..) => 1,
-            Question::Join(
-                JoinQuestion { history: true, .. } | JoinQuestion { manner: Manner { present: true, .. }, .. },
-            ) => HISTORY_WEIGHT,
-            Question::Join(JoinQuestion { .. }) => 1,
-            Question::History(_) | Question::Presence | Question::Sockets => HISTORY_WEIGHT,
-            Question::Reach => REACH_WEIGHT,
-            Question::Union { .. } | Question::Recovery(_) | Question::Decided => 0,
-        }
-    }
-}
-
-/// Among whose open questions one of this weight counts. Those who speak without a socket are many: whoever of them looks must keep
-/// nobody from publishing.
-fn payer(key: ConnKey, weight: usize) -> ConnKey {
-    let looks = key.index == ConnKey::SPEAKERS && weight > 1;
-    if looks { ConnKey { serial: key.serial | 1, ..key } } else { key }
-}
-
-/// How a socket enters a room.
-#[derive(Clone, Copy, Debug)]
-pub(crate) struct Entry {
-    pub(crate) want: Want,
-    /// The past comes as events instead of in the answer.
-    pub(crate) replay: bool,
-    pub(crate) manner: Manner,
-}
-
-impl Entry {
-    /// Without a past, unseen, and unasked.
-    const PLAIN: Entry =
-        Entry { want: Want::Nothing, replay: false, manner: Manner { present: false, asked: false, positions: false } };
-}
-
-/// How far a program sends a client away.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Leaving {
-    /// Out of the namespace.
-    Namespace,
-    /// Out of the door.
-    Connection,
-}
-
-/// The name of the room that every socket of a namespace is in. No client can say it: names have at least one byte.
-pub(crate) const EVERYONE: &str = "";
-
-/// What the shard's driver has to start after a turn.
-#[derive(Debug)]
-pub(crate) enum Task {
-    /// Run a future of the program, and call what comes of it.
-    Await(Awaited),
-    /// Call `handle_writable` when the socket takes bytes again.
-    AwaitWritable(ConnKey, Rc<Line>),
-    /// Carry out an order.
-    Carry(Carry),
-    /// Have another node send sockets away; nobody waits for it.
-    Evict { node: NodeId, order: Order },
-    /// Ask a peer; the answer is for `handle_fetched`.
-    Fetch { read: u64, from: NodeId, request: Bytes },
-    /// Have the node of this session, whose WebSocket this node carries, send its client away.
-    SendAway(Sid),
-    /// Serve a client whose request came to another node.
-    Serve(Forwarded),
-    /// Read frames from this WebSocket until it ends.
-    ReadWebSocket { key: ConnKey, line: Rc<Line>, rest: Bytes },
-}
-
-/// See the module.
+/// Coordinates the components of one shard.
 pub(crate) struct Gateway {
-    context: Arc<Context>,
-    /// Those of this turn.
-    settings: Arc<Settings>,
-    shard: u8,
-    connections: Connections,
-    sids: HashMap<Sid, ConnKey>,
-    /// Sockets by their public id.
-    sockets: OwnMap<ByteString, ConnKey>,
+    env: Env,
+    clients: Clients,
     rooms: Rooms,
-    slots: Slots,
-    pending: Slab<Pending>,
-    /// What the open questions of each connection weigh.
-    open: OwnMap<ConnKey, usize>,
-    /// Questions whose answer is there and not told yet.
-    decided: Vec<(u64, Result<Stamp, Refused>)>,
-    /// What clients were asked.
-    asks: asks::Asks,
-    /// What many clients were asked for a program of this shard.
-    surveys: surveys::Surveys,
-    /// What has to be done for sockets that clients can come back to.
-    recoverable: recoverable::Recoverable,
-    /// Answers of the program that take time.
-    laters: later::Laters,
-    /// What the application is told of.
-    telling: webhooks::Telling,
-    /// Joins that orders asked for.
-    joining: Slab<orders::Joining>,
-    /// Orders that wait for what was said before them.
-    settling: settling::Settling,
-    /// Sockets that the program sends away when its call has returned.
-    leaving: Vec<(Asker, Leaving)>,
-    timers: BinaryHeap<Reverse<(Instant, ConnKey)>>,
-    dirty: Vec<ConnKey>,
-    broken: Vec<(ConnKey, protocol::engine::session::CloseReason)>,
-    /// Peers' requests by the name the slots know them by.
-    requests: Slab<mesh::Responder>,
-    outgoing: Vec<Vec<Message>>,
-    appends: Vec<Record>,
-    sends: Vec<(NodeId, u8, Bytes)>,
-    /// What goes to peers if there is room for it.
-    tosses: Vec<(NodeId, u8, Bytes)>,
-    /// What the bridge is to tell outside.
-    outward: Vec<Outward>,
-    tasks: Vec<Task>,
-    shedding: shed::Shedding,
-    /// Pending requests for the state of the handover.
-    handover_replies: Vec<oneshot::Sender<Handover>>,
-    /// The last value of `Store::losses` that the slots were notified of.
-    store_losses: u64,
+    slots: SlotDriver,
+    pending: PendingRequests,
+    outgoing: Outgoing,
+    queues: HandlerQueues,
+    acks: ClientAcks,
+    broadcasts: BroadcastAcks,
+    commands: Commands,
+    schedule: RecordSchedule,
+    webhooks: WebhookEvents,
+    overload: Overload,
+    quota: Quota,
     tally: Tally,
-    started: Instant,
-    /// When the last turn was.
-    turned: Instant,
-    quota: quota::Quota,
-    counted: count::Counted,
-    /// When something was last given up for memory.
-    relieved: Option<Instant>,
-    /// What is said now has waited for too long, see `set_late`.
-    late: bool,
 }
 
 impl Gateway {
-    /// A gateway without connections.
-    pub(crate) fn new(context: Arc<Context>, shard: u8, mut slots: Slots) -> Gateway {
-        if context.webhooks.is_some() {
-            slots.keep_news();
-        }
-        let outgoing = context.shards.iter().map(|_| Vec::new()).collect();
-        let settings = context.settings().clone();
-        let rooms = Rooms::new(behind_max(settings.config.limits.queue_bytes.bytes()));
+    /// Creates a gateway without connections.
+    pub(crate) fn new(context: Arc<Context>, shard: u8, slots: Slots) -> Gateway {
+        let env = Env::new(context, shard);
         Gateway {
-            context,
-            settings,
-            shard,
-            connections: Connections::default(),
-            quota: quota::Quota::default(),
-            sids: HashMap::new(),
-            sockets: OwnMap::default(),
-            rooms,
-            slots,
-            pending: Slab::new(),
-            open: OwnMap::default(),
-            decided: Vec::new(),
-            asks: asks::Asks::default(),
-            surveys: surveys::Surveys::default(),
-            recoverable: recoverable::Recoverable::default(),
-            laters: later::Laters::default(),
-            telling: webhooks::Telling::default(),
-            joining: Slab::new(),
-            settling: settling::Settling::default(),
-            leaving: Vec::new(),
-            timers: BinaryHeap::new(),
-            dirty: Vec::new(),
-            broken: Vec::new(),
-            requests: Slab::new(),
-            outgoing,
-            appends: Vec::new(),
-            sends: Vec::new(),
-            tosses: Vec::new(),
-            outward: Vec::new(),
-            tasks: Vec::new(),
-            shedding: shed::Shedding::default(),
-            handover_replies: Vec::new(),
-            store_losses: 0,
+            clients: Clients::default(),
+            rooms: Rooms::new(behind_max(env.queue_bytes())),
+            slots: SlotDriver::new(&env, slots),
+            pending: PendingRequests::new(shard),
+            outgoing: Outgoing::new(&env),
+            queues: HandlerQueues::default(),
+            acks: ClientAcks::new(&env),
+            broadcasts: BroadcastAcks::default(),
+            commands: Commands::default(),
+            schedule: RecordSchedule::default(),
+            webhooks: WebhookEvents::new(&env),
+            overload: Overload::default(),
+            quota: Quota::default(),
             tally: Tally::default(),
-            started: clock::now(),
-            turned: clock::now(),
-            counted: count::Counted::default(),
-            relieved: None,
-            late: false,
+            env,
         }
     }
 
-    /// A question was answered.
-    fn close_question(&mut self, key: ConnKey, question: &Question) {
-        let key = payer(key, question.weight());
-        if let Some(open) = self.open.get_mut(&key) {
-            *open = open.saturating_sub(question.weight());
-            if *open == 0 {
-                self.open.remove(&key);
+    /// Prepares for an input. Clients have sent `received` bytes since the last turn.
+    pub(crate) fn begin_input(&mut self, received: usize) {
+        self.quota.note_input(clock::now);
+        self.slots.check_store(received);
+    }
+
+    /// Runs the timers and flushes all output. Returns the tasks that the caller has to start.
+    pub(crate) fn turn(&mut self, now: Instant) -> Vec<Task> {
+        if self.env.refresh_settings() {
+            self.rooms.set_log_bytes_max(behind_max(self.env.queue_bytes()));
+        }
+        self.handle_timeouts(now);
+        let mut allowance = self.quota.take(now);
+        for _ in 0..ROUNDS_MAX {
+            self.poll_slots();
+            self.fanout().deliver_rooms(&mut allowance);
+            self.flush_connections(now);
+            if !self.needs_another_round() {
+                break;
             }
         }
+        self.flush_batches(now);
+        // The node may exit when no slot is held, so the reply waits until all frames for other nodes have been sent.
+        if self.slots.is_handover_requested() && !self.has_more() {
+            self.slots.report_handover();
+        }
+        if self.slots.sample_gauges(&self.rooms, self.queues.bytes(), &mut self.tally, now) {
+            self.clients.check_lagging(&self.env);
+            self.webhooks.report_vacated(now);
+        }
+        self.tally.flush(&self.env.context.metrics);
+        self.outgoing.take_tasks()
+    }
+
+    /// Returns when the next turn is due even if no input arrives.
+    pub(crate) fn poll_timeout(&self) -> Option<Instant> {
+        let timeouts = [
+            self.slots.poll_timeout(),
+            self.acks.poll_timeout(),
+            self.broadcasts.poll_timeout(),
+            self.commands.poll_timeout(),
+            self.schedule.poll_timeout(),
+            self.clients.poll_timeout(),
+        ];
+        timeouts.into_iter().flatten().min()
+    }
+
+    /// Whether the next turn is due at once.
+    pub(crate) fn has_more(&self) -> bool {
+        self.needs_another_round() || self.rooms.are_behind()
+    }
+
+    /// Passes the last writes to the store, and returns the state of each slot for the next start.
+    pub(crate) fn save_slots(&mut self) -> BTreeMap<u16, Bytes> {
+        self.poll_slots();
+        self.slots.save(&mut self.tally)
+    }
+
+    fn needs_another_round(&self) -> bool {
+        self.clients.needs_flush() || self.pending.has_ready() || self.slots.has_output()
+    }
+
+    fn handle_timeouts(&mut self, now: Instant) {
+        self.slots.handle_timeout(now);
+        while let Some(key) = self.clients.pop_due(now) {
+            self.handle_connection_timer(key, now);
+        }
+        while let Some(expected) = self.acks.take_overdue(now) {
+            self.complete_ack(expected, Err(AskError::Timeout), now);
+        }
+        while let Some(finished) = self.broadcasts.take_overdue(&self.env, now) {
+            self.complete_broadcast(finished, now);
+        }
+        while let Some(command) = self.commands.take_overdue(now) {
+            self.execute_command(command, now);
+        }
+        while let Some((asker, due)) = self.schedule.pop_due(now) {
+            self.handle_record_timer(&asker, due, now);
+        }
+        for (key, reason) in self.overload.relieve_memory(&self.env, &self.clients, now) {
+            self.tally.rejected.push(RejectReason::Memory);
+            self.close(key, reason, now);
+        }
+    }
+
+    /// Replies to the requests that needed no slot, then handles the output of this shard's slots in order.
+    fn poll_slots(&mut self) {
+        for (token, outcome) in self.pending.take_ready() {
+            if let Some(Pending { asker, then, .. }) = self.pending.take(token) {
+                self.resolve(asker, then, outcome.map(Outcome::Published));
+            }
+        }
+        while let Some(event) = self.slots.poll_event(&mut self.outgoing, &mut self.tally) {
+            self.handle_slot_event(event);
+        }
+    }
+
+    fn handle_slot_event(&mut self, event: SlotEvent) {
+        match event {
+            SlotEvent::Deliver { frame } => self.fanout().append_frame(&frame),
+            SlotEvent::Gap { room, stamp } => {
+                let Some(id) = self.rooms.find(&room) else { return };
+                self.fanout().append_gap(id, &room, stamp);
+                self.records().restart_at_gap(id, stamp);
+            }
+            SlotEvent::Change { room, change } => self.presence().notify(&room, &change),
+            SlotEvent::Answer { token, answer } => self.handle_reply(token, answer),
+        }
+    }
+
+    /// Passes a slot's reply to the operation that made the request.
+    fn handle_reply(&mut self, token: u64, answer: Answer) {
+        let Some(Pending { asker, then, question }) = self.pending.take(token) else { return };
+        let outcome = match (question, answer) {
+            (Question::Publish(publish), Answer::Published(result)) => self.complete_publish(&asker, publish, result),
+            (Question::History(room), Answer::History(result)) => history::complete(&self.env, &room, result),
+            (Question::Presence, Answer::Presence(roster)) => Ok(Outcome::Presence(roster)),
+            (Question::Join(join), Answer::Joined(result)) => {
+                return self.complete_join(asker, then, token, join, result);
+            }
+            (Question::Recovery(step), answer) => return self.handle_record_reply(&asker, step, answer),
+            // A reply of the wrong kind is a bug, and must not look like success.
+            (_, _) => Err(Refusal::Internal.into()),
+        };
+        self.resolve(asker, then, outcome);
+    }
+
+    /// Hands each batch to the thread that consumes it.
+    fn flush_batches(&mut self, now: Instant) {
+        self.webhooks.flush(&self.env, &mut self.slots, now);
+        self.slots.flush(&mut self.tally);
+        for (node, lane, error) in self.outgoing.flush(&self.env, &mut self.tally) {
+            if error == SendError::NoLink {
+                // The mesh reports the lost link itself, and the slots resend when it is back. Broadcasts are not resent.
+                self.abandon_broadcasts(node, now);
+            } else {
+                self.slots.handle_send_failed(node, lane, now);
+            }
+        }
+        self.slots.check_lanes(now);
     }
 }
 
-/// Answers somebody who may have gone away meanwhile; then there is nobody to tell.
-fn reply<T>(to: oneshot::Sender<T>, answer: T) {
-    let _ = to.send(answer);
+/// Access for the handler API and the transports, and the views.
+impl Gateway {
+    pub(crate) fn env(&self) -> &Env {
+        &self.env
+    }
+
+    pub(crate) fn clients(&self) -> &Clients {
+        &self.clients
+    }
+
+    pub(crate) fn clients_mut(&mut self) -> &mut Clients {
+        &mut self.clients
+    }
+
+    pub(crate) fn pending(&self) -> &PendingRequests {
+        &self.pending
+    }
+
+    pub(crate) fn pending_mut(&mut self) -> &mut PendingRequests {
+        &mut self.pending
+    }
+
+    pub(crate) fn acks_mut(&mut self) -> &mut ClientAcks {
+        &mut self.acks
+    }
+
+    pub(crate) fn overload_mut(&mut self) -> &mut Overload {
+        &mut self.overload
+    }
+
+    pub(crate) fn members(&self) -> Members<'_> {
+        Members::new(&self.clients, &self.rooms)
+    }
+
+    pub(crate) fn unicast(&mut self) -> Unicast<'_> {
+        let Gateway { env, clients, rooms, outgoing, tally, .. } = self;
+        Unicast { env, clients, rooms, outgoing, tally }
+    }
+
+    pub(crate) fn fanout(&mut self) -> Fanout<'_> {
+        let Gateway { env, clients, rooms, outgoing, tally, .. } = self;
+        Fanout { env, clients, rooms, outgoing, tally }
+    }
+
+    fn presence(&mut self) -> Presence<'_> {
+        let Gateway { env, clients, rooms, outgoing, tally, slots, .. } = self;
+        Presence { fanout: Fanout { env, clients, rooms, outgoing, tally }, slots }
+    }
+
+    pub(crate) fn reader(&mut self) -> Reader<'_> {
+        let Gateway { env, pending, slots, outgoing, .. } = self;
+        Reader { env, pending, slots, outgoing }
+    }
+
+    pub(crate) fn records(&mut self) -> Records<'_> {
+        let Gateway { env, clients, rooms, schedule, pending, slots, outgoing, .. } = self;
+        Records { env, clients, rooms, schedule, pending, slots, outgoing }
+    }
+}
+
+/// Sends a reply. The requester may have stopped waiting, which is not an error.
+fn reply<T>(to: oneshot::Sender<T>, value: T) {
+    let _ = to.send(value);
 }

@@ -1,7 +1,8 @@
-//! What threads say to a shard.
+//! The messages in a shard's mailbox, grouped by sender.
 //!
-//! Invariants: a message names its shard's state by `Sid`, token or room, never by pointer; every `reply` is answered or
-//! dropped, and a dropped one tells the asker that the session is gone.
+//! Invariants:
+//! - A message refers to the shard's state by `Sid`, token or room, never by pointer.
+//! - Every `reply` channel is answered or dropped. For an HTTP request, a dropped channel means that the session is gone.
 
 use std::sync::Arc;
 
@@ -28,151 +29,185 @@ use crate::{
     util::mailbox::Weigh,
 };
 
-/// Bytes a message costs besides its payload.
+/// Bytes that a message is charged in addition to its payload.
 const OVERHEAD: usize = 128;
 
-/// See the module.
+/// A message to a shard.
 pub(crate) enum Message {
-    /// A polling GET for a session of this shard.
+    Http(HttpMessage),
+    SlotRequest(SlotRequest),
+    SlotEvent(SlotEvent),
+    Handler(HandlerMessage),
+    Peer(PeerMessage),
+    Store(StoreMessage),
+    Admin(AdminMessage),
+}
+
+/// From the task that serves an HTTP request of one of this shard's sessions. The task may run on any shard.
+pub(crate) enum HttpMessage {
+    /// A polling GET.
     Get { sid: Sid, reply: oneshot::Sender<PollReply> },
-    /// The client of an open GET went away; `lost` if packets that were its answer did not reach it.
+    /// The client of an open GET disconnected. `lost` is set if the response held packets that did not reach it.
     GetAborted { sid: Sid, lost: bool },
-    /// Who carries the open GET gives it back: it is answered now, if by saying nothing.
+    /// The node that forwarded the open GET needs its response now, even an empty one.
     GetReleased { sid: Sid },
-    /// A polling POST begins; its body is read only if this is answered with the bytes it may have.
+    /// A polling POST begins. Its body is read only if the reply is `Ok` with the size limit.
     PostStarted { sid: Sid, reply: oneshot::Sender<Result<usize, PollReply>> },
-    /// Its body.
+    /// The body of the POST.
     Post { sid: Sid, body: Bytes, reply: oneshot::Sender<PollReply> },
     /// More of a slow body has arrived.
     PostProgress { sid: Sid },
-    /// Its body never came or was too large.
+    /// The body of the POST never arrived or was too large.
     PostAborted { sid: Sid },
-    /// Does this session live here?
+    /// Requests whether the session exists on this shard.
     Find { sid: Sid, reply: oneshot::Sender<bool> },
-    /// What a client of a session of this shard wants, whose request came to another node.
-    Forwarded(Forwarded),
-    /// A WebSocket that was opened with this session's id, after the 101; `rest` was read beyond the request.
+    /// A WebSocket that was opened with the session's id, after the 101 response. `rest` was read beyond the request.
     WebSocket { sid: Sid, tcp: Detached, rest: Bytes },
+}
 
-    /// A socket of another shard publishes to a slot of this one.
+/// From another shard, for a slot that this shard runs.
+pub(crate) enum SlotRequest {
+    /// Publishes a message.
     Publish { publish: Publish, ask: Ask },
-    /// A socket of another shard joins.
+    /// Subscribes the sending shard to a room for a joining socket.
     Join { room: RoomKey, want: Want, ask: Ask },
-    /// A socket of another shard joins and shows itself.
+    /// As `Join`, and adds the socket to the room's presence list.
     JoinPresent { room: RoomKey, want: Want, member: Member, ask: Ask },
-    /// A socket of another shard does not show itself any more.
+    /// Removes a socket from the room's presence list.
     Depart { room: RoomKey, id: ByteString, shard: u8 },
-    /// A socket of another shard asks who is present.
+    /// Reads the room's presence list.
     Presence { room: RoomKey, ask: Ask },
-    /// Who comes and goes, for this shard's members that show themselves.
-    Change { room: RoomKey, change: Change },
-    /// The last member of another shard left.
+    /// Unsubscribes the sending shard, whose last member has left.
     Leave { room: RoomKey, shard: u8 },
-    /// A socket of another shard reads history.
+    /// Reads the room's history.
     History { room: RoomKey, want: Want, ask: Ask },
-    /// A frame for this shard's members.
+}
+
+/// From a slot, for this shard's sockets. Only the events of slots on other shards pass through the mailbox.
+pub(crate) enum SlotEvent {
+    /// A frame to deliver to the members of its room.
     Deliver { frame: Arc<Frame> },
-    /// Continuity was lost for this shard's members.
+    /// The room's members may have missed messages before this position.
     Gap { room: RoomKey, stamp: Stamp },
-    /// The answer to a question of this shard.
+    /// A socket was added to or removed from the room's presence list.
+    Change { room: RoomKey, change: Change },
+    /// The reply to one of this shard's pending requests.
     Answer { token: u64, answer: Answer },
-    /// Something for one socket of this shard.
+}
+
+/// From a user of the handler API, on any thread or node.
+pub(crate) enum HandlerMessage {
+    /// An event for one socket of this shard.
     Direct(Direct),
-    /// Another shard's program answers an event of a socket here.
+    /// An ack for a socket of this shard, from a handler call on another shard.
     Answered { ack: Ack, args: Args },
-    /// Something to ask clients of this shard.
+    /// A broadcast that this shard's clients are to acknowledge.
     Survey(Arc<Survey>),
-    /// What came of a survey of this shard, on some node.
+    /// A shard's report on a broadcast with acks that this shard started.
     Report { from: NodeId, survey: u64, report: Report },
-    /// Something to do with sockets of this shard.
+    /// A command to execute on this shard's sockets.
     Order { order: Arc<Order>, reply: oneshot::Sender<Done> },
-    /// Something a peer wants done with sockets of this node.
-    PeerOrder { order: Order, responder: Responder },
-    /// Something to do with a socket of this shard.
+    /// A closure to call with a socket of this shard.
     Errand { socket: ByteString, errand: Errand },
-    /// Something to do in nobody's name.
+    /// A closure to call on behalf of a sender that has no socket.
     Speak { speaker: Speaker, errand: Errand },
+}
 
-    /// More tokens are revoked.
-    Revoked,
-
-    /// Who owns what, from now on.
+/// From the mesh thread.
+pub(crate) enum PeerMessage {
+    /// The new cluster membership and slot assignment.
     View(Arc<View>),
-    /// This life of a peer can be reached.
+    /// The link to this incarnation of a peer is up.
     LinkUp { node: NodeId, generation: u64 },
-    /// A peer cannot be reached.
+    /// The link to a peer is down.
     LinkDown(NodeId),
-    /// An application frame of a peer about one of this shard's slots.
-    PeerFrame { from: NodeId, frame: Bytes },
-    /// A peer's question about one of this shard's slots.
-    PeerRequest { body: Bytes, responder: Responder },
-    /// The store's answer.
+    /// A peer's frame for one of this shard's slots.
+    Frame { from: NodeId, frame: Bytes },
+    /// A peer's request to one of this shard's slots.
+    Request { body: Bytes, responder: Responder },
+    /// A peer's command for the sockets of this node.
+    Order { order: Order, responder: Responder },
+    /// An HTTP request for a session of this shard that arrived at another node.
+    Forwarded(Forwarded),
+}
+
+/// From the store's thread.
+pub(crate) enum StoreMessage {
+    /// The result of a history read.
     Read { read: u64, found: Option<Found> },
-    /// The store's answer about all that it holds of a slot.
+    /// One page of the scan of a slot.
     Scanned { scan: u64, scanned: Option<Scanned> },
-    /// The store's reply to `Effect::Confirm`.
+    /// The reply to `Effect::Confirm`.
     Confirmed { slot: u16, id: u64, durable: bool },
+}
+
+/// From the admin API or the shutdown sequence.
+pub(crate) enum AdminMessage {
+    /// More tokens have been revoked.
+    Revoked,
     /// Requests what this shard still has to hand over; the reply follows all pending output.
     Handover { reply: oneshot::Sender<Handover> },
-    /// Say what this node knows of the seats of a slot.
+    /// Requests the replica set of a slot, as this node knows it.
     Seats { slot: u16, reply: oneshot::Sender<Seats> },
-    /// Tell so many connections to leave.
+    /// Closes up to `count` connections.
     Shed { count: usize, reason: CloseReason, reply: oneshot::Sender<Shed> },
 }
 
 impl Weigh for Message {
     fn weight(&self) -> usize {
         let payload = match self {
-            Message::Post { body, .. } | Message::PeerRequest { body, .. } => body.len(),
-            Message::WebSocket { rest, .. } => rest.len(),
-            Message::Publish { publish, .. } => publish.payload.len(),
-            Message::Deliver { frame } => frame.payload.len(),
-            Message::PeerFrame { frame, .. } => frame.len(),
-            Message::Read { found, .. } => found.iter().flat_map(|found| &found.frames).map(|f| f.payload.len()).sum(),
-            Message::Scanned { scanned, .. } => {
-                scanned.iter().flat_map(|scanned| &scanned.frames).map(|frame| frame.payload.len()).sum()
+            Message::Http(HttpMessage::Post { body: bytes, .. } | HttpMessage::WebSocket { rest: bytes, .. })
+            | Message::Peer(PeerMessage::Frame { frame: bytes, .. } | PeerMessage::Request { body: bytes, .. }) => {
+                bytes.len()
             }
-            Message::Answer { answer, .. } => match answer {
+            Message::SlotRequest(SlotRequest::Publish { publish, .. }) => publish.payload.len(),
+            Message::SlotRequest(SlotRequest::JoinPresent { member, .. }) => member.body.len(),
+            Message::SlotEvent(event) => event.payload_bytes(),
+            Message::Handler(message) => message.payload_bytes(),
+            Message::Store(
+                StoreMessage::Read { found: Some(Found { frames, .. }), .. }
+                | StoreMessage::Scanned { scanned: Some(Scanned { frames, .. }), .. },
+            ) => payload_bytes(frames),
+            Message::Http(_) | Message::SlotRequest(_) | Message::Peer(_) | Message::Store(_) | Message::Admin(_) => 0,
+        };
+        OVERHEAD + payload
+    }
+}
+
+impl SlotEvent {
+    fn payload_bytes(&self) -> usize {
+        match self {
+            SlotEvent::Deliver { frame } => frame.payload.len(),
+            SlotEvent::Gap { .. } => 0,
+            SlotEvent::Change { change, .. } => change.member.body.len(),
+            SlotEvent::Answer { answer, .. } => match answer {
                 Answer::Joined(Ok(history)) | Answer::History(Ok(history)) => {
-                    let members = history.members.iter().flatten().map(|member| member.len());
-                    history.frames.iter().map(|frame| frame.payload.len()).chain(members).sum()
+                    let members: usize = history.members.iter().flatten().map(|member| member.len()).sum();
+                    payload_bytes(&history.frames) + members
                 }
                 Answer::Presence(roster) => roster.members.iter().map(|member| member.len()).sum(),
                 Answer::Joined(Err(_)) | Answer::History(Err(_)) | Answer::Published(_) => 0,
             },
-            Message::JoinPresent { member, .. } => member.body.len(),
-            Message::Change { change, .. } => change.member.body.len(),
-            Message::Direct(direct) => direct.payload.len(),
-            Message::Answered { args, .. } | Message::Report { report: Report::Answer(args), .. } => args.weight(),
-            Message::Survey(survey) => survey.payload.len(),
-            Message::Get { .. }
-            | Message::GetAborted { .. }
-            | Message::GetReleased { .. }
-            | Message::PostStarted { .. }
-            | Message::PostProgress { .. }
-            | Message::PostAborted { .. }
-            | Message::Find { .. }
-            | Message::Forwarded(_)
-            | Message::Join { .. }
-            | Message::Depart { .. }
-            | Message::Presence { .. }
-            | Message::Leave { .. }
-            | Message::History { .. }
-            | Message::Gap { .. }
-            | Message::Errand { .. }
-            | Message::Speak { .. }
-            | Message::Order { .. }
-            | Message::PeerOrder { .. }
-            | Message::Report { report: Report::Asked { .. } | Report::Silence, .. }
-            | Message::Revoked
-            | Message::View(_)
-            | Message::LinkUp { .. }
-            | Message::LinkDown(_)
-            | Message::Confirmed { .. }
-            | Message::Handover { .. }
-            | Message::Seats { .. }
-            | Message::Shed { .. } => 0,
-        };
-        OVERHEAD + payload
+        }
     }
+}
+
+impl HandlerMessage {
+    fn payload_bytes(&self) -> usize {
+        match self {
+            HandlerMessage::Direct(direct) => direct.payload.len(),
+            HandlerMessage::Answered { args, .. } | HandlerMessage::Report { report: Report::Answer(args), .. } => {
+                args.weight()
+            }
+            HandlerMessage::Survey(survey) => survey.payload.len(),
+            HandlerMessage::Report { report: Report::Asked { .. } | Report::Silence, .. }
+            | HandlerMessage::Order { .. }
+            | HandlerMessage::Errand { .. }
+            | HandlerMessage::Speak { .. } => 0,
+        }
+    }
+}
+
+fn payload_bytes(frames: &[Arc<Frame>]) -> usize {
+    frames.iter().map(|frame| frame.payload.len()).sum()
 }

@@ -17,7 +17,7 @@ use protocol::socketio::{Parser, TranscodeError, transcode};
 use slab::Slab;
 use smallvec::SmallVec;
 
-use crate::{shard::gateway::Ear, util::conn_key::ConnKey};
+use crate::{shard::listeners::Ear, util::conn_key::ConnKey};
 use stream::Marked;
 pub(crate) use stream::{Form, Log, Manner, Saying, Skip, Spoken, Stream, StreamId};
 

@@ -15,7 +15,7 @@ use crate::{
     api::{Keys, State, openapi, router, tests::state},
     app::gateway_with_inbox,
     config::ApiKey,
-    shard::handler::NoHandler,
+    shard::handler::{NoHandler, Node},
     util::clock,
 };
 
@@ -29,7 +29,7 @@ async fn ask(state: &State, method: &Method, path: &str, key: &str, body: String
 /// Publishes while a gateway with one shard does its work.
 async fn published(body: Value) -> (StatusCode, Value) {
     let (mut gateway, mut inbox) = gateway_with_inbox("limits.json_depth = 8", NoHandler).unwrap();
-    let state = State { node: gateway.to_node(), ..state(true) };
+    let state = State { node: Node::new(gateway.env().context.clone()), ..state(true) };
     let work = async {
         loop {
             for message in inbox.recv().await {

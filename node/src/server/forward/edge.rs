@@ -160,13 +160,13 @@ pub(crate) async fn carry(shard: Rc<Shard>, sid: Sid, pipe: Box<Pipe>, client: i
     struct Open<'a>(&'a Rc<Shard>, usize);
     impl Drop for Open<'_> {
         fn drop(&mut self) {
-            self.0.with(|gateway| gateway.carry_ends(self.1));
+            self.0.with(|gateway| gateway.overload_mut().remove_forwarded(self.1));
             self.0.context().metrics.forwarded_upgrades.dec();
         }
     }
     shard.context().metrics.forwarded_upgrades.inc();
     let _carrying = shard.context().departure.carried().websocket();
-    let _open = Open(&shard, shard.with(|gateway| gateway.carry_begins(sid)));
+    let _open = Open(&shard, shard.with(|gateway| gateway.overload_mut().add_forwarded(sid)));
     relay::run(&pipe, client).await;
 }
 

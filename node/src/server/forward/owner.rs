@@ -10,7 +10,10 @@ use mesh::{
     Pipe, PipeError,
     wire::forward::{What, Word},
 };
-use protocol::{engine::session::Refusal, sid::Sid};
+use protocol::{
+    engine::session::{CloseReason, Refusal},
+    sid::Sid,
+};
 use tokio::{
     sync::{Notify, oneshot},
     time::{sleep, timeout},
@@ -19,7 +22,13 @@ use tokio::{
 use super::{PATIENCE, relay};
 use crate::{
     server::transport::polling::{self, Broken, OpenPoll, Source},
-    shard::{Shard, forwarded::Forwarded, message::Message, poll_reply::PollReply, tcp::Tcp},
+    shard::{
+        Shard,
+        forwarded::Forwarded,
+        message::{HttpMessage, Message},
+        poll_reply::PollReply,
+        tcp::Tcp,
+    },
     util::clock,
 };
 
@@ -35,7 +44,10 @@ pub(crate) async fn serve(shard: Rc<Shard>, Forwarded { what, sid, pipe }: Forwa
         What::Poll => poll(&shard, sid, &pipe).await,
         What::Post => post(&shard, sid, &pipe).await,
         What::Upgrade => upgrade(&shard, sid, &pipe).await,
-        What::Leave => shard.with(|gateway| gateway.part_with(&sid, clock::now())),
+        What::Leave => shard.with(|gateway| {
+            let now = clock::now();
+            gateway.with_session(&sid, now, |session| session.close(CloseReason::Draining, now));
+        }),
     }
 }
 
@@ -68,7 +80,7 @@ async fn poll(shard: &Rc<Shard>, sid: Sid, pipe: &Pipe) {
                 // The edge stops, and hands over what there is now.
                 Ok(None) => {
                     given_back = true;
-                    shard.tell(shard.number(), Message::GetReleased { sid });
+                    shard.tell(shard.number(), Message::Http(HttpMessage::GetReleased { sid }));
                 }
                 // The client left, or the link broke: the poll is dropped, which tells the session.
                 Ok(Some(_)) | Err(_) => return,
@@ -91,13 +103,13 @@ async fn poll(shard: &Rc<Shard>, sid: Sid, pipe: &Pipe) {
         confirmed = &mut confirmed => confirmed && sent.await.is_ok(),
     };
     if matters && !arrived {
-        shard.tell(shard.number(), Message::GetAborted { sid, lost: true });
+        shard.tell(shard.number(), Message::Http(HttpMessage::GetAborted { sid, lost: true }));
     }
 }
 
 async fn upgrade(shard: &Rc<Shard>, sid: Sid, pipe: &Pipe) {
     let (reply, found) = oneshot::channel();
-    shard.tell(shard.number(), Message::Find { sid, reply });
+    shard.tell(shard.number(), Message::Http(HttpMessage::Find { sid, reply }));
     let ends = if found.await.unwrap_or(false) { Tcp::pair() } else { Err(std::io::ErrorKind::NotFound.into()) };
     let Ok((ours, theirs)) = ends else {
         let _ = say(pipe, Refusal::UNKNOWN_SID.into()).await;

@@ -18,7 +18,12 @@ use tokio::{
 use super::{RATE_MIN, beyond, must_shed_upload};
 use crate::{
     metrics::RejectReason,
-    shard::{Shard, context::Context, message::Message, poll_reply::PollReply},
+    shard::{
+        Shard,
+        context::Context,
+        message::{HttpMessage, Message},
+        poll_reply::PollReply,
+    },
     util::clock,
 };
 
@@ -32,7 +37,7 @@ const PROGRESS_EVERY: Duration = Duration::from_millis(50);
 /// Answers a POST to the session `sid` of the shard `at` of this process, wherever its body comes from.
 pub(crate) async fn post(shard: &Rc<Shard>, at: u8, sid: Sid, body: impl Source) -> PollReply {
     let (reply, started) = oneshot::channel();
-    shard.tell(at, Message::PostStarted { sid, reply });
+    shard.tell(at, Message::Http(HttpMessage::PostStarted { sid, reply }));
     // From here on the session may have an open POST, whether we live to hear it or not.
     let mut open = OpenPost { shard, at, sid, over: false };
     let max = match started.await {
@@ -44,13 +49,15 @@ pub(crate) async fn post(shard: &Rc<Shard>, at: u8, sid: Sid, body: impl Source)
         Err(_) => return Refusal::UNKNOWN_SID.into(),
     };
     let context = shard.context();
-    let body = match read_body(body, max, context, || shard.tell(at, Message::PostProgress { sid })).await {
+    let body = match read_body(body, max, context, || shard.tell(at, Message::Http(HttpMessage::PostProgress { sid })))
+        .await
+    {
         Ok(body) => body,
         Err(why) => return why.answer(context),
     };
     open.over = true;
     let (reply, answer) = oneshot::channel();
-    shard.tell(at, Message::Post { sid, body, reply });
+    shard.tell(at, Message::Http(HttpMessage::Post { sid, body, reply }));
     answer.await.unwrap_or_else(|_| Refusal::UNKNOWN_SID.into())
 }
 
@@ -66,7 +73,7 @@ impl<'a> OpenPoll<'a> {
     /// Asks the shard `at` of this process for what there is for its session `sid`.
     pub(crate) fn begin(shard: &'a Rc<Shard>, at: u8, sid: Sid) -> OpenPoll<'a> {
         let (reply, answer) = oneshot::channel();
-        shard.tell(at, Message::Get { sid, reply });
+        shard.tell(at, Message::Http(HttpMessage::Get { sid, reply }));
         OpenPoll { shard, at, sid, answer }
     }
 
@@ -79,7 +86,7 @@ impl<'a> OpenPoll<'a> {
 impl Drop for OpenPoll<'_> {
     fn drop(&mut self) {
         if let Some(lost) = given_up(&mut self.answer) {
-            self.shard.tell(self.at, Message::GetAborted { sid: self.sid, lost });
+            self.shard.tell(self.at, Message::Http(HttpMessage::GetAborted { sid: self.sid, lost }));
         }
     }
 }
@@ -105,7 +112,7 @@ struct OpenPost<'a> {
 impl Drop for OpenPost<'_> {
     fn drop(&mut self) {
         if !self.over {
-            self.shard.tell(self.at, Message::PostAborted { sid: self.sid });
+            self.shard.tell(self.at, Message::Http(HttpMessage::PostAborted { sid: self.sid }));
         }
     }
 }

@@ -315,7 +315,7 @@ impl Read for Stream<'_> {
 
 impl Write for Stream<'_> {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
-        self.shard.with(|gateway| gateway.write_control(self.key, self.line, bytes));
+        self.shard.with(|gateway| gateway.clients_mut().write_control(self.key, self.line, bytes));
         Ok(bytes.len())
     }
 

@@ -1,7 +1,9 @@
-//! Epochs as clients and programs see them: the lineage of the room's slot, with the mark of what was deleted (`forgotten`).
+//! Converts between the epoch of a slot (its lineage) and the epoch of a room that clients and handlers see.
 //!
-//! Invariant: marks are put in where something is told and taken out where something is asked; everything between, records of
-//! sessions and positions in tokens too, knows lineages alone.
+//! The public epoch is the lineage XOR the room's tombstone mark, so deleting a room's history changes its epoch.
+//!
+//! Invariant: the mark is added to replies and removed from requests. Everything in between uses lineages, including
+//! session records and recovery offsets.
 
 use std::sync::Arc;
 
@@ -13,61 +15,54 @@ use mesh::{
 };
 use serde_json::json;
 
-use super::Gateway;
-use crate::{shard::context::Context, util::envelope};
+use super::env::Env;
+use crate::util::envelope;
 
-impl Gateway {
-    /// What is asked for in epochs, in lineages.
-    pub(super) fn meant(&self, room: &RoomKey, want: Want) -> Want {
-        let mark = self.context.forgotten.mark(room);
-        let lineage = |epoch: Option<u64>| epoch.map(|epoch| epoch ^ mark);
-        match want {
-            Want::Since { after, lineage: epoch } => Want::Since { after, lineage: lineage(epoch) },
-            Want::Page { limit, since, reverse } => {
-                Want::Page { limit, since: since.map(|(at, epoch)| (at, lineage(epoch))), reverse }
-            }
-            // A position of a session, not of its client.
-            Want::Missed { .. } | Want::Nothing | Want::Settled | Want::Last(_) => want,
+/// Converts the public epochs in a history request to lineages.
+pub(super) fn internal_range(env: &Env, room: &RoomKey, want: Want) -> Want {
+    let mark = env.context.forgotten.mark(room);
+    let lineage = |epoch: Option<u64>| epoch.map(|epoch| epoch ^ mark);
+    match want {
+        Want::Since { after, lineage: epoch } => Want::Since { after, lineage: lineage(epoch) },
+        Want::Page { limit, since, reverse } => {
+            Want::Page { limit, since: since.map(|(at, epoch)| (at, lineage(epoch))), reverse }
         }
-    }
-
-    /// A history as it is told.
-    pub(super) fn told(&self, room: &RoomKey, history: History) -> History {
-        let mark = self.context.forgotten.mark(room);
-        if mark == 0 {
-            return history;
-        }
-        let frames = history.frames.iter().map(|frame| marked(frame, mark)).collect();
-        History { lineage: history.lineage ^ mark, frames, ..history }
-    }
-
-    /// A place as it is told.
-    pub(super) fn told_place(&self, room: &RoomKey, stamp: Stamp) -> Stamp {
-        Stamp { lineage: stamp.lineage ^ self.context.forgotten.mark(room), ..stamp }
-    }
-
-    /// A frame as it is told.
-    pub(super) fn told_frame(&self, frame: &Arc<Frame>) -> Arc<Frame> {
-        match self.context.forgotten.mark(&frame.room) {
-            0 => frame.clone(),
-            mark => marked(frame, mark),
-        }
+        // `Missed` comes from a session record, which holds a lineage already.
+        Want::Missed { .. } | Want::Nothing | Want::Settled | Want::Last(_) => want,
     }
 }
 
-/// The notice in front of an event for those who want its position: `{room, epoch, offset}`, and only `{room}` where it has no
-/// place in the order. Publishers could imitate whatever stands in the event itself; nobody can say what only the node says.
-pub(super) fn position(context: &Context, room: &RoomKey, at: Option<Stamp>) -> Bytes {
-    let body = match at {
-        Some(Stamp { lineage, n }) => {
-            let epoch = envelope::epoch(lineage ^ context.forgotten.mark(room));
-            json!({"room": room.room(), "epoch": epoch, "offset": n})
-        }
+pub(super) fn public_history(env: &Env, room: &RoomKey, history: History) -> History {
+    let mark = env.context.forgotten.mark(room);
+    if mark == 0 {
+        return history;
+    }
+    let frames = history.frames.iter().map(|frame| with_mark(frame, mark)).collect();
+    History { lineage: history.lineage ^ mark, frames, ..history }
+}
+
+pub(super) fn public_position(env: &Env, room: &RoomKey, stamp: Stamp) -> Stamp {
+    Stamp { lineage: stamp.lineage ^ env.context.forgotten.mark(room), ..stamp }
+}
+
+pub(super) fn public_frame(env: &Env, frame: &Arc<Frame>) -> Arc<Frame> {
+    match env.context.forgotten.mark(&frame.room) {
+        0 => frame.clone(),
+        mark => with_mark(frame, mark),
+    }
+}
+
+/// Builds the notice that precedes an event for members that requested positions: `{room, epoch, offset}`, or only
+/// `{room}` for an unordered event. It is a separate, reserved event because publishers could forge a position inside
+/// their own.
+pub(super) fn position_notice(env: &Env, room: &RoomKey, at: Option<Stamp>) -> Bytes {
+    let body = match at.map(|at| public_position(env, room, at)) {
+        Some(Stamp { lineage, n }) => json!({"room": room.room(), "epoch": envelope::epoch(lineage), "offset": n}),
         None => json!({"room": room.room()}),
     };
-    envelope::notice(room.namespace(), &context.names.notice("position"), &body)
+    envelope::notice(room.namespace(), &env.context.names.notice("position"), &body)
 }
 
-fn marked(frame: &Arc<Frame>, mark: u64) -> Arc<Frame> {
+fn with_mark(frame: &Arc<Frame>, mark: u64) -> Arc<Frame> {
     Arc::new(Frame { lineage: frame.lineage ^ mark, ..Frame::clone(frame) })
 }

@@ -1,33 +1,51 @@
-//! The hot path: what a room said, to all of its members here, in as few writes as possible.
+//! The hot path: appends a room's frames to its logs, and writes them to its members in as few writes as possible.
 //!
-//! Invariants: per member there is one system call, nothing is allocated, queued or woken; only a member
-//! that lags, polls, or is left out of part of it costs more; nobody is removed while the members are walked. A turn serves a
-//! limited number of members: those of a large room who are still to come get what was said meanwhile in the same write.
+//! Invariants:
+//! - A member costs one system call. Nothing is allocated, queued or woken, unless the member lags, polls or is
+//!   excluded from some frames.
+//! - No member is removed while the members are iterated.
+//! - A turn serves a limited number of members. The remaining members of a large room receive newer frames in the same
+//!   write.
 
-use std::{ops::Range, rc::Rc};
+use std::{ops::Range, rc::Rc, sync::Arc};
 
 use bytes::Bytes;
-use bytestring::ByteString;
-use mesh::room::RoomKey;
+use mesh::{room::RoomKey, slot::Stamp, wire::message::Frame};
 use protocol::{
     engine::{Message, frame, session::CloseReason},
     socketio::Parser,
 };
+use serde_json::json;
 use smallvec::SmallVec;
 
-use super::{Gateway, Task, quota::Allowance};
+use super::{
+    clients::{Asker, Clients},
+    env::Env,
+    epochs,
+    members::{EVERYONE, Members},
+    outgoing::Outgoing,
+    quota::Allowance,
+};
 use crate::{
-    metrics::DropReason,
+    metrics::{DropReason, Path},
     shard::{
+        commands::Leaving,
         connection::Connection,
-        room::{Log, Room, RoomId, Rooms, Skip, StreamId},
+        counters::Tally,
+        room::{Log, Room, RoomId, Rooms, Saying, Skip, StreamId},
         ws_writer::{Line, Next, Wire},
     },
-    util::conn_key::{ConnKey, OwnMap},
+    util::{
+        conn_key::{ConnKey, OwnMap},
+        envelope,
+    },
 };
+
+mod recoverable;
 
 /// Members whose memory is fetched together.
 const BATCH_MEMBERS: usize = 16;
+
 /// A room that has more than this for members is given to all of them in one turn: while it waited, it would only get more.
 const ROUND_BYTES: u64 = 256 * 1024;
 
@@ -46,7 +64,62 @@ struct Serving {
     new_cursors: usize,
 }
 
-impl Gateway {
+/// A view for delivering to the members of rooms.
+pub(crate) struct Fanout<'a> {
+    pub(super) env: &'a Env,
+    pub(super) clients: &'a mut Clients,
+    pub(super) rooms: &'a mut Rooms,
+    pub(super) outgoing: &'a mut Outgoing,
+    pub(super) tally: &'a mut Tally,
+}
+
+impl Fanout<'_> {
+    /// Passes a frame from a slot to the room's listeners, and queues it for the room's members.
+    pub(super) fn append_frame(&mut self, frame: &Arc<Frame>) {
+        let Some(id) = self.rooms.find(&frame.room) else { return };
+        if let Some(room) = self.rooms.get(id).filter(|room| !room.ears.is_empty()) {
+            let frame = epochs::public_frame(self.env, frame);
+            room.ears.iter().for_each(|ear| ear.send_frame(&frame));
+        }
+        // Earlier presence notices must not be overtaken.
+        if let Some(notices) = self.rooms.notices_of(id) {
+            self.deliver_room(notices);
+        }
+        let at = (frame.n > 0).then_some(Stamp { lineage: frame.lineage, n: frame.n });
+        if at.is_some() {
+            let path = if frame.origin.node == self.env.context.node { Path::Local } else { Path::Remote };
+            self.tally.note_stamp(path, frame.time_ms);
+        }
+        // Messages to a namespace or a socket id always travel as volatile, so there the flag does not permit a drop.
+        let to_room = |name: &str| name != EVERYONE && self.env.locate_socket(name).is_none();
+        let volatile = frame.is_volatile() && to_room(frame.room.room());
+        let except = Members::new(self.clients, self.rooms).expand_digests(id, &frame.except);
+        self.append(id, &frame.payload, Saying { at, except: &except, volatile });
+    }
+
+    /// Notifies a room's members with `room:gap`, and its listeners, that they may have missed messages.
+    pub(super) fn append_gap(&mut self, id: RoomId, room: &RoomKey, stamp: Stamp) {
+        let at = epochs::public_position(self.env, room, stamp);
+        let body = json!({"room": room.room(), "epoch": envelope::epoch(at.lineage), "offset": at.n});
+        let notice = envelope::notice(room.namespace(), &self.env.context.names.notice("gap"), &body);
+        self.append(id, &notice, Saying::default());
+        let Some(room) = self.rooms.get(id) else { return };
+        room.ears.iter().for_each(|ear| ear.send_gap(at));
+        // The positions of recoverable members restart at the gap, so they must receive the earlier frames first.
+        if room.marked().next().is_some() {
+            self.deliver_room(id);
+        }
+    }
+
+    /// Queues a payload for the members of a room.
+    pub(super) fn append(&mut self, id: RoomId, payload: &Bytes, saying: Saying<'_>) {
+        let position = |room: &RoomKey| epochs::position_notice(self.env, room, saying.at);
+        if let Err(error) = self.rooms.append(id, payload, saying, position) {
+            tracing::warn!(%error, "left out a message that msgpack members could not have read");
+            self.tally.dropped.push(DropReason::Mesh);
+        }
+    }
+
     /// Delivers what rooms said, as far as the turn may.
     pub(super) fn deliver_rooms(&mut self, allowance: &mut Allowance) {
         while let Some(most) = allowance.members()
@@ -57,7 +130,7 @@ impl Gateway {
             self.rooms.served(stream);
         }
         for room in self.rooms.take_dirty_marked() {
-            self.deliver_marked(room);
+            recoverable::deliver(self, room);
         }
     }
 
@@ -67,7 +140,7 @@ impl Gateway {
             // What was said during a round needs another one.
             while self.serve_members(stream, usize::MAX).is_some() {}
         }
-        self.deliver_marked(room);
+        recoverable::deliver(self, room);
     }
 
     /// Delivers what one room said to one of its members now.
@@ -79,7 +152,27 @@ impl Gateway {
             }
             self.rooms.give_back(stream, serving.log, serving.new_cursors, false);
         }
-        self.deliver_marked(room);
+        recoverable::deliver(self, room);
+    }
+
+    /// Delivers the queued frames of a socket's rooms to it now, so that the next packet to it cannot overtake them.
+    /// With `Leaving::Connection`, does so for all sockets of its connection.
+    pub(crate) fn deliver_socket(&mut self, asker: &Asker, scope: Leaving) {
+        for room in Members::new(self.clients, self.rooms).rooms_left_by(asker, scope) {
+            self.deliver_member(room, asker.key);
+        }
+    }
+
+    /// Resumes writing to a lagging WebSocket that has become writable. Returns whether it still lags.
+    pub(crate) fn handle_writable(&mut self, key: ConnKey, line: &Rc<Line>) -> bool {
+        let Some(wire) = self.clients.get_by_websocket(key, line).and_then(|connection| connection.wire.as_mut())
+        else {
+            return false;
+        };
+        let next = wire.catch_up(self.rooms, self.env.queue_bytes(), self.tally);
+        let still_lags = matches!(next, Next::Nothing) && wire.lags();
+        self.clients.after_write(key, next, self.outgoing);
+        still_lags
     }
 
     fn streams_of(&self, room: RoomId) -> impl Iterator<Item = StreamId> + use<> {
@@ -111,7 +204,7 @@ impl Gateway {
     /// Reads what a write to these members will. The kernel's work has pushed it out of the processor's cache since the last message;
     /// here the misses overlap, between two system calls each is waited for alone.
     fn warm(&self, members: &[(ConnKey, u64)]) {
-        members.iter().filter_map(|(member, _)| self.connections.get(*member)?.wire.as_ref()).for_each(Wire::warm);
+        members.iter().filter_map(|(member, _)| self.clients.get(*member)?.wire.as_ref()).for_each(Wire::warm);
     }
 
     /// Whoever begins has to give the log back. `None` if everybody has everything.
@@ -130,37 +223,37 @@ impl Gateway {
     fn serve(&mut self, member: ConnKey, given: u64, serving: &mut Serving) {
         let Serving { id, log, skips, has_volatile, new_cursors, .. } = serving;
         if (skips.is_empty() || !skips.contains_key(&member))
-            && let Some(wire) = self.connections.get_mut(member).and_then(Connection::direct)
+            && let Some(wire) = self.clients.get_mut(member).and_then(Connection::direct)
             && !(*has_volatile && wire.lags())
             && let Some(bytes) = log.get(given..log.end())
         {
-            let queue_bytes = self.settings.config.limits.queue_bytes.bytes();
-            let (next, cursor) = wire.write_turn((*id, given, bytes), queue_bytes, &mut self.tally);
+            let queue_bytes = self.env.queue_bytes();
+            let (next, cursor) = wire.write_turn((*id, given, bytes), queue_bytes, self.tally);
             *new_cursors += usize::from(cursor);
-            return follow(member, next, &mut self.tasks, &mut self.broken);
+            return self.clients.after_write(member, next, self.outgoing);
         }
         self.serve_apart(member, given, serving);
     }
 
-    /// As `serve`, for a member that polls or does not get all of it.
+    /// As `serve`, for a member that polls or skips some frames.
     fn serve_apart(&mut self, member: ConnKey, given: u64, serving: &mut Serving) {
         let skipped = self.skipped_by(member, given, serving);
         let Serving { id, log, polled, new_cursors, .. } = serving;
-        let Some(connection) = self.connections.get_mut(member) else { return };
+        let Some(connection) = self.clients.get_mut(member) else { return };
         let Some(bytes) = log.get(given..log.end()) else { return };
-        let queue_bytes = self.settings.config.limits.queue_bytes.bytes();
+        let queue_bytes = self.env.queue_bytes();
         self.tally.skipped += skipped.len() as u64;
         match connection.direct() {
             Some(wire) if wire.lags() => {
                 for (from, piece) in pieces(log, given, &skipped) {
-                    let (next, cursor) = wire.write_turn((*id, from, piece), queue_bytes, &mut self.tally);
+                    let (next, cursor) = wire.write_turn((*id, from, piece), queue_bytes, self.tally);
                     *new_cursors += usize::from(cursor);
                     if !matches!(next, Next::Nothing) {
-                        return follow(member, next, &mut self.tasks, &mut self.broken);
+                        return self.clients.after_write(member, next, self.outgoing);
                     }
                 }
             }
-            // Put together, so that they are one write.
+            // Concatenated, so that the pieces take one write.
             Some(wire) => pieces(log, given, &skipped).for_each(|(_, piece)| wire.own().extend_from_slice(piece)),
             None => {
                 if polled.as_ref().is_none_or(|(from, _)| *from != given) {
@@ -171,13 +264,11 @@ impl Gateway {
                     connection.session.send(message.clone());
                 }
                 if connection.polls_too_slowly(queue_bytes) {
-                    self.broken.push((member, CloseReason::SlowConsumer));
+                    self.clients.mark_broken(member, CloseReason::SlowConsumer);
                 }
             }
         }
-        if !std::mem::replace(&mut connection.dirty, true) {
-            self.dirty.push(member);
-        }
+        self.clients.mark_dirty(member);
     }
 
     /// What a member does not get from `given` on: what is not for it and, if its queue is full, what is volatile.
@@ -185,9 +276,9 @@ impl Gateway {
         let is_due = |bytes: &&Range<u64>| bytes.start >= given;
         let mut skipped: Skipped = serving.skips.get(&member).into_iter().flatten().filter(is_due).cloned().collect();
         let bytes = serving.log.get(given..serving.log.end()).map_or(0, <[u8]>::len);
-        let queue_bytes = self.settings.config.limits.queue_bytes.bytes();
+        let queue_bytes = self.env.queue_bytes();
         if serving.has_volatile
-            && self.connections.get(member).is_some_and(|connection| connection.is_full(bytes, queue_bytes))
+            && self.clients.get(member).is_some_and(|connection| connection.is_full(bytes, queue_bytes))
             && let Some(stream) = self.rooms.stream(serving.id)
         {
             let left_out = skipped.len();
@@ -204,93 +295,18 @@ impl Gateway {
         let mut skips: OwnMap<ConnKey, Skipped> = OwnMap::default();
         let Some(room) = self.rooms.get(id.room) else { return skips };
         let Some(stream) = room.stream(id.form) else { return skips };
+        let members = Members::new(self.clients, self.rooms);
         for Skip { except, bytes } in stream.skips() {
             let mut skip = |key: &ConnKey| {
                 if stream.contains(key) {
                     skips.entry(*key).or_default().push(bytes.clone());
                 }
             };
-            except.iter().for_each(|name| self.each_called(room.key.namespace(), name, &mut skip));
+            except.iter().for_each(|name| members.for_each_named(room.key.namespace(), name, &mut skip));
         }
         skips.values_mut().for_each(|skipped| skipped.dedup());
         skips
     }
-
-    /// The connections here that a name stands for: that of the socket called so, or those of a room's members.
-    pub(super) fn each_called(&self, namespace: &str, name: &ByteString, each: &mut impl FnMut(&ConnKey)) {
-        match self.sockets.get(name) {
-            // The same connection may be here as another socket, of another namespace.
-            Some(key) if self.is_called(*key, namespace, name) => each(key),
-            Some(_) => {}
-            None => members_of(&self.rooms, namespace, name).for_each(each),
-        }
-    }
-
-    fn is_called(&self, key: ConnKey, namespace: &str, id: &str) -> bool {
-        self.connections
-            .get(key)
-            .and_then(|connection| connection.socket(namespace))
-            .is_some_and(|socket| socket.id == id)
-    }
-
-    /// Ends the turn of every connection that was given something.
-    pub(super) fn flush_connections(&mut self, now: std::time::Instant) {
-        for key in std::mem::take(&mut self.dirty) {
-            let Some(connection) = self.connections.get_mut(key) else { continue };
-            connection.dirty = false;
-            if connection.polls() {
-                self.drive(key, now);
-            }
-            self.flush_connection(key);
-        }
-        while let Some((key, reason)) = self.broken.pop() {
-            if reason == CloseReason::TransportError {
-                self.lose_websocket(key, false, now);
-            } else if self.connections.get(key).is_some() {
-                self.tally.dropped.push(DropReason::SlowConsumer);
-                self.close(key, reason, now);
-            }
-        }
-    }
-
-    /// Writes what waits for one connection now, or notes that it lags.
-    pub(super) fn flush_connection(&mut self, key: ConnKey) {
-        let queue_bytes = self.settings.config.limits.queue_bytes.bytes();
-        if let Some(wire) = self.connections.get_mut(key).and_then(|connection| connection.wire.as_mut()) {
-            let next = wire.flush(queue_bytes, &mut self.tally);
-            follow(key, next, &mut self.tasks, &mut self.broken);
-        }
-    }
-
-    /// The kernel takes bytes of this WebSocket again; whether it still lags.
-    pub(crate) fn handle_writable(&mut self, key: ConnKey, line: &Rc<Line>) -> bool {
-        let queue_bytes = self.settings.config.limits.queue_bytes.bytes();
-        let Some(wire) = self.connections.get_mut(key).and_then(|connection| connection.wire.as_mut()) else {
-            return false;
-        };
-        if !wire.is(line) {
-            return false;
-        }
-        let next = wire.catch_up(&mut self.rooms, queue_bytes, &mut self.tally);
-        let go_on = matches!(next, Next::Nothing) && wire.lags();
-        follow(key, next, &mut self.tasks, &mut self.broken);
-        go_on
-    }
-}
-
-/// Notes what has to follow a write. Connections are closed when nobody walks over members any more.
-#[inline]
-pub(super) fn follow(key: ConnKey, next: Next, tasks: &mut Vec<Task>, broken: &mut Vec<(ConnKey, CloseReason)>) {
-    match next {
-        Next::Nothing => {}
-        Next::Await(line) => tasks.push(Task::AwaitWritable(key, line)),
-        Next::Behind => broken.push((key, CloseReason::SlowConsumer)),
-        Next::Lost => broken.push((key, CloseReason::TransportError)),
-    }
-}
-
-fn members_of<'a>(rooms: &'a Rooms, namespace: &str, name: &str) -> impl Iterator<Item = &'a ConnKey> {
-    rooms.find(&RoomKey::new(namespace, name)).and_then(|id| rooms.get(id)).into_iter().flat_map(Room::members)
 }
 
 /// What a log has from `given` on and is not skipped, each piece with where it starts.

@@ -1,143 +1,265 @@
-//! What other threads say to this shard, one message at a time.
+//! Input from other threads: dispatches each mailbox message, and executes commands on this shard's sockets.
 //!
-//! Invariants: exhaustive and short: each message is one call; order of arrival is order of effect.
+//! Invariant: messages take effect in arrival order. Only a command that waits at a barrier takes effect later.
 
-use std::time::Instant;
-
-use protocol::{
-    engine::session::{CloseReason, Refusal, Session},
-    sid::Sid,
+use std::{
+    sync::Arc,
+    time::{Duration, Instant},
 };
+
+use bytes::Bytes;
+use mesh::{NodeId, room::RoomKey, slot::Want, wire::sockets::Done};
+use protocol::engine::session::{CloseReason, Refusal, Session};
 use tokio::sync::oneshot;
 
-use super::{Gateway, Task, reply};
-use crate::{
-    metrics::{RejectReason, Source},
-    shard::{counters::note_dropped, message::Message, poll_reply::PollReply},
-    util::clock,
+use super::{
+    Gateway,
+    clients::Asker,
+    commands::{Carry, Giver, LocalCommand, listing},
+    expiry, input_limits,
+    outgoing::Task,
+    pending::{Entry, JoinQuestion, Pending, Question, Speaker},
+    reply,
+    unicast::Unicast,
+};
+use crate::shard::{
+    commands::{Carried, Deed, Order},
+    handler::{Audience, Outcome, Then},
+    message::{AdminMessage, HandlerMessage, HttpMessage, Message, PeerMessage},
+    poll_reply::PollReply,
 };
 
 impl Gateway {
-    /// Handles one message of another thread.
+    /// Handles one message from another thread.
     pub(crate) fn handle(&mut self, message: Message, now: Instant) {
-        let now_ms = clock::wall_ms();
         match message {
-            Message::Get { sid, reply: to } => self.handle_get(&sid, to, now),
-            Message::GetAborted { sid, lost } => self.handle_get_aborted(&sid, lost, now),
-            Message::GetReleased { sid } => {
+            Message::Http(message) => self.handle_http(message, now),
+            Message::SlotRequest(request) => self.slots.handle_request(request, now),
+            Message::SlotEvent(event) => self.handle_slot_event(event),
+            Message::Handler(message) => self.handle_handler_message(message, now),
+            Message::Peer(message) => self.handle_peer(message, now),
+            Message::Store(message) => self.slots.handle_store(message, &mut self.tally, now),
+            Message::Admin(message) => self.handle_admin(message, now),
+        }
+    }
+
+    fn handle_http(&mut self, message: HttpMessage, now: Instant) {
+        match message {
+            HttpMessage::Get { sid, reply: to } => self.handle_get(&sid, to, now),
+            HttpMessage::GetAborted { sid, lost } => {
+                self.with_session(&sid, now, |session| {
+                    session.handle_get_aborted(now);
+                    if lost {
+                        session.close(CloseReason::TransportError, now);
+                    }
+                });
+            }
+            HttpMessage::GetReleased { sid } => {
                 self.with_session(&sid, now, Session::handle_get_released);
             }
-            Message::PostStarted { sid, reply: to } => {
+            HttpMessage::PostStarted { sid, reply: to } => {
                 let started = self.with_session(&sid, now, Session::handle_post_started);
-                let started = started.unwrap_or(Err(Refusal::UNKNOWN_SID));
-                reply(to, started.map(|()| self.body_max(&sid)).map_err(PollReply::from));
+                let limit = self.clients.find_session(&sid).map(|key| self.clients.message_max(&self.env, key));
+                let limit = limit.unwrap_or(self.env.settings.session.max_payload);
+                reply(to, started.unwrap_or(Err(Refusal::UNKNOWN_SID)).map(|()| limit).map_err(PollReply::from));
             }
-            Message::Post { sid, body, reply: to } => self.handle_post(&sid, body, to, now),
-            Message::PostProgress { sid } => self.handle_post_progress(&sid, now),
-            Message::PostAborted { sid } => {
+            HttpMessage::Post { sid, body, reply: to } => self.handle_post(&sid, body, to, now),
+            HttpMessage::PostProgress { sid } => {
+                if let Some(connection) = self.clients.find_session(&sid).and_then(|key| self.clients.get_mut(key)) {
+                    input_limits::extend_deadlines(connection, &self.env, now);
+                }
+            }
+            HttpMessage::PostAborted { sid } => {
                 self.with_session(&sid, now, |session| session.handle_post_aborted(now));
             }
-            Message::Find { sid, reply: to } => {
-                reply(to, self.sids.contains_key(&sid));
-            }
-            Message::Forwarded(forwarded) => self.tasks.push(Task::Serve(forwarded)),
-            Message::WebSocket { sid, tcp, rest } => match tcp.attach() {
+            HttpMessage::Find { sid, reply: to } => reply(to, self.clients.find_session(&sid).is_some()),
+            HttpMessage::WebSocket { sid, tcp, rest } => match tcp.attach() {
                 Ok(tcp) => self.adopt_websocket(&sid, tcp, rest, now),
                 Err(error) => tracing::warn!(%error, "a WebSocket could not be handed to its shard"),
             },
-            Message::Publish { publish, ask } => self.slots.handle_publish(publish, ask, now, now_ms),
-            Message::Join { room, want, ask } => self.slots.handle_join(&room, want, ask, now, now_ms),
-            Message::JoinPresent { room, want, member, ask } => {
-                self.slots.handle_join_present(&room, want, member, ask, now, now_ms);
-            }
-            Message::Depart { room, id, shard } => self.slots.handle_depart(&room, &id, shard, now, now_ms),
-            Message::Presence { room, ask } => self.slots.handle_presence(&room, ask),
-            Message::Change { room, change } => self.handle_change(&room, &change),
-            Message::Leave { room, shard } => self.slots.handle_leave(&room, shard, now),
-            Message::History { room, want, ask } => self.slots.handle_history(&room, want, ask, now_ms),
-            Message::Deliver { frame } => self.handle_deliver(&frame),
-            Message::Gap { room, stamp } => self.handle_gap(&room, stamp),
-            Message::Answer { token, answer } => self.handle_answer(token, answer),
-            Message::Direct(direct) => self.handle_direct(&direct),
-            Message::Answered { ack, args } => self.answer(ack, args),
-            Message::Survey(survey) => self.handle_survey(&survey),
-            Message::Report { from, survey, report } => self.handle_report(from, survey, report, now),
-            Message::Order { order, reply: to } => self.handle_order(&order, to, now),
-            Message::PeerOrder { order, responder } => self.handle_peer_order(order, responder),
-            Message::Errand { socket, errand } => self.handle_errand(&socket, errand, now),
-            Message::Speak { speaker, errand } => self.handle_speech(speaker, errand, now),
-            Message::Revoked => self.handle_revoked(now),
-            Message::View(view) => self.handle_view(&view, now, now_ms),
-            Message::LinkUp { node, generation } => self.handle_link_up(node, generation, now, now_ms),
-            Message::LinkDown(node) => self.handle_link_down(node, now, now_ms),
-            Message::PeerFrame { from, frame } => self.handle_peer_frame(from, &frame, now, now_ms),
-            Message::PeerRequest { body, responder } => {
-                let request = self.requests.insert(responder) as u64;
-                self.slots.handle_history_request(request, &body);
-            }
-            Message::Read { read, found } => {
-                self.tally.reads += 1;
-                self.slots.handle_read(read, found, now_ms);
-            }
-            Message::Scanned { scan, scanned } => {
-                self.tally.reads += 1;
-                self.slots.handle_scanned(scan, scanned, now, now_ms);
-            }
-            Message::Confirmed { slot, id, durable } => self.slots.handle_confirmed(slot, id, durable),
-            Message::Seats { slot, reply: to } => reply(to, self.slots.seats(slot)),
-            Message::Handover { reply } => self.handover_replies.push(reply),
-            Message::Shed { count, reason, reply } => self.shed(count, reason, reply, now),
         }
     }
 
-    fn handle_get_aborted(&mut self, sid: &Sid, lost: bool, now: Instant) {
-        self.with_session(sid, now, |session| {
-            session.handle_get_aborted(now);
-            if lost {
-                session.close(CloseReason::TransportError, now);
+    fn handle_handler_message(&mut self, message: HandlerMessage, now: Instant) {
+        match message {
+            HandlerMessage::Direct(direct) => self.deliver_direct(&direct),
+            HandlerMessage::Answered { ack, args } => self.unicast().ack(ack, args),
+            HandlerMessage::Survey(survey) => {
+                let Gateway { env, clients, rooms, outgoing, tally, acks, .. } = self;
+                acks.send_broadcast(&survey, &mut Unicast { env, clients, rooms, outgoing, tally });
             }
-        });
-    }
-
-    fn handle_link_up(&mut self, node: mesh::NodeId, generation: u64, now: Instant, now_ms: u64) {
-        self.slots.handle_generation(node, generation, now, now_ms);
-        self.slots.handle_link_up(node, generation, now, now_ms);
-        self.counted.expire();
-    }
-
-    fn handle_link_down(&mut self, node: mesh::NodeId, now: Instant, now_ms: u64) {
-        self.slots.handle_link_down(node, now, now_ms);
-        self.lose_surveyed(node, now);
-    }
-
-    fn handle_post_progress(&mut self, sid: &Sid, now: Instant) {
-        if let Some(key) = self.sids.get(sid).copied() {
-            self.note_upload(key, now);
+            HandlerMessage::Report { from, survey, report } => {
+                if let Some(finished) = self.broadcasts.add_report(&self.env, survey, from, report) {
+                    self.complete_broadcast(finished, now);
+                }
+            }
+            HandlerMessage::Order { order, reply: to } => self.handle_command(&order, to, now),
+            HandlerMessage::Errand { socket, errand } => {
+                if let Some(asker) = self.clients.find_socket(&socket) {
+                    self.call(asker, now, |_, socket| errand(socket));
+                }
+            }
+            HandlerMessage::Speak { speaker, errand } => {
+                self.call(speaker.asker(), now, |_, socket| errand(socket));
+            }
         }
     }
 
-    fn handle_post(&mut self, sid: &Sid, body: bytes::Bytes, to: oneshot::Sender<PollReply>, now: Instant) {
-        self.tally.bytes_received += body.len() as u64;
-        let handled = self.with_session(sid, now, |session| session.handle_post(body, now));
-        if handled == Some(Err(Refusal::BAD_REQUEST)) {
-            self.tally.rejected.push(RejectReason::Packets);
-        }
-        match (handled.unwrap_or(Err(Refusal::UNKNOWN_SID)), self.sids.get(sid).copied()) {
-            (Ok(()), Some(key)) => self.reply_to_post(key, to, now),
-            (Ok(()), None) => reply(to, PollReply::ok()),
-            (Err(refusal), _) => reply(to, refusal.into()),
+    fn handle_peer(&mut self, message: PeerMessage, now: Instant) {
+        match message {
+            PeerMessage::View(view) => self.slots.handle_view(&view, now),
+            PeerMessage::LinkUp { node, generation } => self.slots.handle_link_up(node, generation, now),
+            PeerMessage::LinkDown(node) => {
+                self.slots.handle_link_down(node, now);
+                self.abandon_broadcasts(node, now);
+            }
+            PeerMessage::Frame { from, frame } => self.slots.handle_peer_frame(from, &frame, &mut self.tally, now),
+            PeerMessage::Request { body, responder } => self.slots.handle_peer_request(&body, responder),
+            PeerMessage::Order { order, responder } => {
+                self.outgoing.spawn(Task::Carry(Carry { order, back: Giver::Peer(responder) }));
+            }
+            PeerMessage::Forwarded(forwarded) => self.outgoing.spawn(Task::Serve(forwarded)),
         }
     }
 
-    fn handle_peer_frame(&mut self, from: mesh::NodeId, frame: &bytes::Bytes, now: Instant, now_ms: u64) {
-        if let Err(error) = self.slots.handle_frame(from, frame, now, now_ms) {
-            note_dropped(&self.context.metrics, from, &error);
-        }
-        self.tally.note_published(Source::Mesh, self.slots.take_released_for_peers());
+    /// Handles a peer's reply to `Task::Fetch`.
+    pub(crate) fn handle_fetched(&mut self, read: u64, body: Option<Bytes>) {
+        self.slots.handle_fetched(read, body);
     }
 
-    /// The answer of a peer to `Task::Fetch`.
-    pub(crate) fn handle_fetched(&mut self, read: u64, body: Option<bytes::Bytes>) {
-        self.slots.handle_fetched(read, body, clock::wall_ms());
+    /// Makes all broadcasts stop waiting for the acks from an unreachable node.
+    pub(super) fn abandon_broadcasts(&mut self, node: NodeId, now: Instant) {
+        for id in self.broadcasts.waiting_for(node) {
+            if let Some(finished) = self.broadcasts.abandon_node(&self.env, id, node) {
+                self.complete_broadcast(finished, now);
+            }
+        }
+    }
+
+    fn handle_admin(&mut self, message: AdminMessage, now: Instant) {
+        match message {
+            // The clients learn the reason when they reconnect.
+            AdminMessage::Revoked => {
+                for key in expiry::revoked(&self.clients, &self.env) {
+                    self.close(key, CloseReason::Unauthorized, now);
+                }
+            }
+            AdminMessage::Handover { reply: to } => self.slots.request_handover(to),
+            AdminMessage::Seats { slot, reply: to } => reply(to, self.slots.replica_set(slot)),
+            AdminMessage::Shed { count, reason, reply: to } => {
+                let mut round = self.overload.begin_shedding(count, &self.clients);
+                while let Some(key) = self.overload.next_to_shed(&mut round, &mut self.clients, &self.pending) {
+                    self.close(key, reason, now);
+                }
+                reply(to, self.overload.end_shedding(round, reason, &self.clients, &mut self.outgoing));
+            }
+        }
+    }
+
+    /// Starts a command on all nodes and returns the token of the request. It counts against the caller's budget.
+    pub(crate) fn submit_command(&mut self, asker: &Asker, audience: Audience, deed: Deed, patience: Duration) -> u64 {
+        let is_listing = matches!(deed, Deed::List { limit: 1.., .. } | Deed::Rooms { .. });
+        let question = if is_listing { Question::Sockets } else { Question::Reach };
+        if let Err(why) = self.pending.admit(asker.key, question.weight()) {
+            return self.pending.insert_ready(asker, Err(why));
+        }
+        let token = self.pending.insert(asker, question).token;
+        let order = Order { giver: self.env.context.node, audience, deed };
+        self.outgoing.spawn(Task::Carry(Carry { order, back: Giver::Question { token, patience } }));
+        token
+    }
+
+    /// Delivers the merged result of a command that `submit_command` started.
+    pub(crate) fn complete_command(&mut self, token: u64, carried: Carried) {
+        let Some(Pending { asker, then, question }) = self.pending.take(token) else { return };
+        let is_listing = matches!(question, Question::Sockets);
+        self.resolve(asker, then, Ok(if is_listing { Outcome::Listed(carried) } else { Outcome::Reached(carried) }));
+    }
+
+    /// Starts this shard's part of a command.
+    fn handle_command(&mut self, order: &Arc<Order>, to: oneshot::Sender<Done>, now: Instant) {
+        let Gateway { env, clients, rooms, .. } = &*self;
+        let command = LocalCommand::new(order.clone(), to, clients, rooms);
+        match &order.deed {
+            Deed::List { after, limit } => {
+                let limit = usize::try_from(*limit).unwrap_or(usize::MAX);
+                let entries = listing::sockets(env, clients, rooms, &command.sockets, after, limit, now);
+                command.finish_listing(entries, limit);
+            }
+            Deed::Rooms { after, limit } => {
+                let limit = usize::try_from(*limit).unwrap_or(usize::MAX);
+                let entries = listing::rooms(env, clients, rooms, &command.sockets, after, limit);
+                command.finish_listing(entries, limit);
+            }
+            Deed::Join(names) => {
+                let Some(id) = self.commands.begin_joins(command.sockets.len(), names.len(), command.reply) else {
+                    return;
+                };
+                let entry = Entry { want: Want::Settled, ..Entry::PLAIN };
+                for socket in &command.sockets {
+                    for name in names {
+                        let token = self.join(socket, &RoomKey::new(&socket.namespace, name), entry, now);
+                        self.pending.set_then(token, Then::Order(id));
+                    }
+                }
+            }
+            Deed::Leave(_) | Deed::Disconnect(_) | Deed::Flush(_) => self.hold_at_barrier(command, now),
+        }
+    }
+
+    /// Delays a command until its sockets have received everything that was sent to them before it.
+    fn hold_at_barrier(&mut self, command: LocalCommand, now: Instant) {
+        let rooms = command.affected_rooms(&self.clients, &self.rooms);
+        let peer =
+            Some(command.order.giver).filter(|node| *node != self.env.context.node && !command.sockets.is_empty());
+        let arrivals = rooms.len() + usize::from(peer.is_some());
+        if arrivals == 0 {
+            return self.execute_command(command, now);
+        }
+        let (barrier, deadline) = self.commands.add_barrier(command, arrivals, now);
+        if let Some(peer) = peer {
+            self.broadcasts.probe(&self.env, peer, barrier, deadline, &mut self.outgoing);
+        }
+        // Each room gets a cancelled join. It adds no member, and its reply follows all that the owner has committed.
+        let (asker, entry) = (Speaker::Order.asker(), Entry { want: Want::Settled, ..Entry::PLAIN });
+        for id in rooms {
+            let Some(room) = self.rooms.get(id).map(|room| room.key.clone()) else {
+                self.arrive_at_barrier(barrier, now);
+                continue;
+            };
+            let join = JoinQuestion { room: id, history: false, replay: false, manner: entry.manner, cancelled: true };
+            let ask = self.register_join(&asker, join);
+            self.pending.set_then(ask.token, Then::Settled(barrier));
+            self.send_join(&asker, &room, entry, ask, now);
+        }
+    }
+
+    /// Counts a room or node that has nothing more in flight, and executes the barrier's command after the last one.
+    pub(super) fn arrive_at_barrier(&mut self, barrier: u64, now: Instant) {
+        if let Some(command) = self.commands.advance_barrier(barrier) {
+            self.execute_command(command, now);
+        }
+    }
+
+    /// Executes a command that has passed its barrier.
+    pub(super) fn execute_command(&mut self, command: LocalCommand, now: Instant) {
+        match &command.order.deed {
+            Deed::Leave(rooms) => {
+                for socket in &command.sockets {
+                    rooms.iter().for_each(|room| self.leave(socket, room, now));
+                }
+            }
+            Deed::Disconnect(leaving) => {
+                command.sockets.iter().for_each(|socket| self.disconnect(socket, *leaving, now))
+            }
+            Deed::Flush(_) => {
+                for room in command.affected_rooms(&self.clients, &self.rooms) {
+                    self.fanout().deliver_room(room);
+                }
+            }
+            // These never wait at a barrier.
+            Deed::List { .. } | Deed::Join(_) | Deed::Rooms { .. } => {}
+        }
+        command.finish();
     }
 }

@@ -5,14 +5,11 @@
 //! name contains, followed by a hash of each room. Digests are stored with history, so their format must not change. A node that
 //! does not know digests takes one for an empty room, and may deliver duplicates.
 
-use std::{borrow::Cow, collections::HashSet};
+use std::collections::HashSet;
 
 use base64::{Engine as _, engine::general_purpose::STANDARD_NO_PAD};
 use bytestring::ByteString;
 use xxhash_rust::xxh3::xxh3_64;
-
-use super::{Asker, Gateway};
-use crate::{shard::room::RoomId, util::conn_key::ConnKey};
 
 const DIGEST_PREFIX: &str = "\0";
 /// Characters per room in a digest: 48 bits in base64.
@@ -60,15 +57,13 @@ impl<'a> Digests<'a> {
         Digests(digests.flat_map(|hashes| hashes.as_bytes().chunks(HASH_CHARS)).collect())
     }
 
-    /// Whether they name this socket or one of its rooms.
-    fn cover(&self, gateway: &Gateway, socket: &Asker) -> bool {
-        let contains = |name: &str| self.0.contains(hash(name).as_bytes());
-        !self.0.is_empty() && (contains(&socket.socket) || gateway.rooms_of(socket).into_iter().any(contains))
+    pub(super) fn is_empty(&self) -> bool {
+        self.0.is_empty()
     }
 
-    /// As `cover`, for the socket that a connection has in a namespace.
-    pub(super) fn cover_connection(&self, gateway: &Gateway, key: ConnKey, namespace: &str) -> bool {
-        !self.0.is_empty() && gateway.asker(key, namespace).is_some_and(|socket| self.cover(gateway, &socket))
+    /// Whether a digest contains this room or socket id.
+    pub(super) fn contains(&self, name: &str) -> bool {
+        self.0.contains(hash(name).as_bytes())
     }
 }
 
@@ -79,25 +74,6 @@ pub(super) fn is_digest(name: &str) -> bool {
 
 fn hash(room: &str) -> String {
     STANDARD_NO_PAD.encode(&xxh3_64(room.as_bytes()).to_be_bytes()[..6])
-}
-
-impl Gateway {
-    /// Whether `except` excludes this socket: by its id, by one of its rooms, or by a digest.
-    pub(super) fn is_excluded(&self, socket: &Asker, except: &[ByteString]) -> bool {
-        except.iter().any(|name| *name == socket.socket || self.is_in(socket, name))
-            || Digests::among(except).cover(self, socket)
-    }
-
-    /// Replaces the digests in `except` by the ids of the room's members on this shard that they exclude.
-    pub(super) fn expand_digests<'e>(&self, room: RoomId, except: &'e [ByteString]) -> Cow<'e, [ByteString]> {
-        let Some(room) = except.iter().any(|name| is_digest(name)).then(|| self.rooms.get(room)).flatten() else {
-            return Cow::Borrowed(except);
-        };
-        let digests = Digests::among(except);
-        let members = room.members().filter_map(|key| self.asker(*key, room.key.namespace()));
-        let excluded = members.filter(|member| digests.cover(self, member)).map(|member| member.socket);
-        except.iter().filter(|name| !is_digest(name)).cloned().chain(excluded).collect()
-    }
 }
 
 #[cfg(test)]
@@ -112,7 +88,7 @@ mod tests {
         assert!(many.excluding(0).is_empty());
         let except = many.excluding(299);
         let digests = Digests::among(&except);
-        let named = |room: &ByteString| digests.0.contains(hash(room).as_bytes());
+        let named = |room: &ByteString| digests.contains(room);
         assert!(except.len() == 1 && rooms[..299].iter().all(named) && !named(&rooms[299]));
     }
 

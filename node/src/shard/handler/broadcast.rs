@@ -23,8 +23,9 @@ use super::{
 use crate::{
     config::Class,
     shard::{
-        commands::{Deed, PAGE_MAX},
-        gateway::{EVERYONE, Leaving, Overlap, Progress, Survey, ear},
+        commands::{Deed, Leaving, PAGE_MAX},
+        gateway::{AckSink, EVERYONE, Overlap, Progress},
+        listeners::ear,
     },
     util::envelope,
 };
@@ -112,7 +113,7 @@ impl<'s, 'g> Broadcast<'s, 'g> {
         let parts = self.publish_parts(event, args)?;
         let question = match parts.as_slice() {
             [part] => *part,
-            parts => self.socket.gateway.union(&self.socket.who, parts),
+            parts => self.socket.gateway.pending_mut().insert_union(&self.socket.who, parts),
         };
         Ok(Asked::new(self.socket.gateway, question))
     }
@@ -159,9 +160,8 @@ impl<'s, 'g> Broadcast<'s, 'g> {
         timeout: Duration,
         then: impl FnOnce(&mut Socket<'_>, Answers) + 'static,
     ) -> Result<(), SayError> {
-        let (socket, survey) = self.into_survey(event, args, timeout)?;
-        socket.gateway.survey(&socket.who, Box::new(then), survey, timeout);
-        Ok(())
+        let sink = AckSink::Collect(self.socket.who.clone(), Box::new(then));
+        self.send_with_ack(event, args, timeout, sink)
     }
 
     /// As `ask`, but `observer` gets the number of clients and each reply as soon as they are known.
@@ -172,26 +172,19 @@ impl<'s, 'g> Broadcast<'s, 'g> {
         timeout: Duration,
         observer: impl FnMut(Progress) + 'static,
     ) -> Result<(), SayError> {
-        let (socket, survey) = self.into_survey(event, args, timeout)?;
-        socket.gateway.stream_survey(Box::new(observer), survey, timeout);
-        Ok(())
+        self.send_with_ack(event, args, timeout, AckSink::Stream(Box::new(observer)))
     }
 
-    fn into_survey(
-        self,
-        event: &str,
-        args: &Args,
-        timeout: Duration,
-    ) -> Result<(&'s mut Socket<'g>, Survey), SayError> {
+    fn send_with_ack(self, event: &str, args: &Args, timeout: Duration, sink: AckSink) -> Result<(), SayError> {
         self.check_args(args)?;
         self.check(event)?;
         let event = envelope::EventName::new(event, self.numeric_event);
         let Broadcast { socket, mut audience, own, .. } = self;
         audience.except.extend(own);
-        let (id, back) = (socket.gateway.next_survey_ask(), socket.gateway.next_survey());
-        let payload = envelope::payload(&audience.namespace, event, Some(id), args);
-        let due = socket.now + timeout;
-        Ok((socket, Survey { audience, id, payload, due, back }))
+        let namespace = audience.namespace.clone();
+        let encode = |id| envelope::payload(&namespace, event, Some(id), args);
+        socket.gateway.broadcast_with_ack(audience, encode, sink, timeout, socket.now);
+        Ok(())
     }
 
     /// Reads what the one room that was named holds of its past.
@@ -202,7 +195,7 @@ impl<'s, 'g> Broadcast<'s, 'g> {
         let room = self.one_room()?;
         let since = page.since.map(|(offset, epoch)| (offset, envelope::lineage(epoch)));
         let want = Want::Page { limit: page.limit, since, reverse: page.reverse };
-        let question = self.socket.gateway.history(&self.socket.who, &room, want);
+        let question = self.socket.gateway.reader().history(&self.socket.who, &room, want);
         Ok(Asked::new(self.socket.gateway, question))
     }
 
@@ -212,7 +205,7 @@ impl<'s, 'g> Broadcast<'s, 'g> {
     /// See [`SayError`]. Nothing was asked.
     pub fn presence(self) -> Result<Asked<'s, Present>, SayError> {
         let room = self.one_room()?;
-        let question = self.socket.gateway.presence(&self.socket.who, &room);
+        let question = self.socket.gateway.reader().presence(&self.socket.who, &room);
         Ok(Asked::new(self.socket.gateway, question))
     }
 
@@ -221,11 +214,11 @@ impl<'s, 'g> Broadcast<'s, 'g> {
         let everyone = self.audience.rooms.is_empty();
         let room = if everyone { RoomKey::new(&self.audience.namespace, EVERYONE) } else { self.one_room()? };
         let Broadcast { socket, .. } = self;
-        let (node, question) = (socket.node(), socket.gateway.approach(&room, socket.now));
+        let (node, question) = (socket.node(), socket.gateway.join_as_listener(&room, socket.now));
         Asked::<History>::new(socket.gateway, question).then(move |socket, outcome| {
             then(outcome.map(|_| {
                 let (ear, sounds) = ear();
-                socket.gateway.listen(&room, ear);
+                socket.gateway.add_listener(&room, ear);
                 Listener::new(node, room, sounds)
             }));
         });
@@ -300,7 +293,7 @@ impl<'s, 'g> Broadcast<'s, 'g> {
         self.audience.check(self.socket.names())?;
         let Broadcast { socket, mut audience, own, .. } = self;
         audience.except.extend(own);
-        let question = socket.gateway.order(&socket.who, audience, deed, patience);
+        let question = socket.gateway.submit_command(&socket.who, audience, deed, patience);
         Ok(Asked::new(socket.gateway, question))
     }
 
@@ -342,7 +335,7 @@ impl<'s, 'g> Broadcast<'s, 'g> {
         };
         let parts: SmallVec<[u64; 1]> = all.iter().zip(is_socket).map(publish).collect();
         if overlap.is_packed() {
-            self.socket.gateway.merge_outward(&parts, &rooms);
+            self.socket.gateway.pending_mut().merge_outward(&parts, &rooms);
         }
         parts
     }
@@ -361,13 +354,15 @@ impl<'s, 'g> Broadcast<'s, 'g> {
     }
 
     fn is_volatile(&self, room: &str) -> bool {
-        self.volatile || room == EVERYONE || self.socket.gateway.class_of(&self.audience.namespace) == Class::Ephemeral
+        self.volatile
+            || room == EVERYONE
+            || self.socket.gateway.env().settings.policy.class(&self.audience.namespace) == Class::Ephemeral
     }
 
     /// Whether the stock client can read these arguments, and a node carry them.
     fn check_args(&self, args: &Args) -> Result<(), SayError> {
         check(args)?;
-        self.socket.gateway.check_size(args)
+        self.socket.gateway.env().check_size(args)
     }
 
     fn check(&self, event: &str) -> Result<(), SayError> {

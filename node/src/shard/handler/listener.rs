@@ -7,7 +7,10 @@ use mesh::room::RoomKey;
 
 use super::{Item, Node};
 use crate::{
-    shard::gateway::{Sound, Sounds, Speaker},
+    shard::{
+        gateway::Speaker,
+        listeners::{Sound, Sounds},
+    },
     util::envelope,
 };
 
@@ -59,7 +62,8 @@ impl Listener {
 impl Drop for Listener {
     fn drop(&mut self) {
         let room = self.room.clone();
-        self.node
-            .speak(self.room.slot(), Speaker::Program, move |socket| socket.gateway.stop_listening(&room, socket.now));
+        self.node.speak(self.room.slot(), Speaker::Program, move |socket| {
+            socket.gateway.remove_closed_listeners(&room, socket.now)
+        });
     }
 }

@@ -7,7 +7,11 @@ use std::{fmt, sync::Arc};
 
 use super::{Ack, Args, Code, Refused, Socket, Speech};
 use crate::{
-    shard::{context::Context, gateway::Speaker, message::Message},
+    shard::{
+        context::Context,
+        gateway::Speaker,
+        message::{HandlerMessage, Message},
+    },
     state::anti_entropy,
 };
 use mesh::room::RoomKey;
@@ -38,7 +42,7 @@ impl Node {
         if shard.is_full() {
             return Err(CallError::Overloaded);
         }
-        shard.send(Message::Errand { socket: socket.into(), errand: Box::new(errand) });
+        shard.send(Message::Handler(HandlerMessage::Errand { socket: socket.into(), errand: Box::new(errand) }));
         Ok(())
     }
 
@@ -91,7 +95,7 @@ impl Node {
     /// Has something said on the shard of a slot, by nobody.
     pub(super) fn speak(&self, slot: u16, speaker: Speaker, errand: impl FnOnce(&mut Socket<'_>) + Send + 'static) {
         let shard = &self.context.shards[usize::from(self.context.shard_of_slot(slot))];
-        shard.send(Message::Speak { speaker, errand: Box::new(errand) });
+        shard.send(Message::Handler(HandlerMessage::Speak { speaker, errand: Box::new(errand) }));
     }
 
     /// Answers an event, later than its handler returned and from whatever thread.

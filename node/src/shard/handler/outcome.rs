@@ -15,31 +15,34 @@ use protocol::socketio::{Args, Parser};
 
 use super::{Ack, Code, Reached, Refused, RoomList, Socket, Sockets, sockets};
 use crate::{
-    shard::{commands::Carried, gateway::Gateway},
+    shard::{
+        commands::Carried,
+        gateway::{Gateway, PendingRequests},
+    },
     util::envelope,
 };
 
 /// Something that was asked for and is not answered yet. Whoever drops it is not told what becomes of it.
 pub struct Asked<'a, T> {
-    gateway: &'a mut Gateway,
+    pending: &'a mut PendingRequests,
     question: u64,
     outcome: PhantomData<fn() -> T>,
 }
 
 impl<'a, T> Asked<'a, T> {
     pub(crate) fn new(gateway: &'a mut Gateway, question: u64) -> Asked<'a, T> {
-        Asked { gateway, question, outcome: PhantomData }
+        Asked { pending: gateway.pending_mut(), question, outcome: PhantomData }
     }
 
     /// The outcome is the answer to an event, as the built-in events give it: `{ok: true, …}` or `{ok: false, code, …}`.
     pub fn answer(self, ack: impl Into<Option<Ack>>) {
         if let Some(ack) = ack.into() {
-            self.gateway.set_then(self.question, Then::Ack(ack));
+            self.pending.set_then(self.question, Then::Ack(ack));
         }
     }
 
     fn call(self, call: Call) {
-        self.gateway.set_then(self.question, Then::Call(call));
+        self.pending.set_then(self.question, Then::Call(call));
     }
 }
 

@@ -17,7 +17,10 @@ use super::{
     Ack, Asked, Audience, Broadcast, History, Identity, Join, Node, Page, Present, Published, Refused, SayError,
 };
 use crate::{
-    shard::gateway::{AskError, Asker, Entry, Gateway, Leaving, Waiter},
+    shard::{
+        commands::Leaving,
+        gateway::{AskError, Asker, Entry, Gateway, Waiter},
+    },
     state::auth::{Gate, identity::Grant},
     util::{clock, envelope, names::Names},
 };
@@ -68,7 +71,7 @@ impl<'a> Socket<'a> {
     /// Keeps something with it, for as long as it lives. A client that comes back is a new socket in this: what
     /// [`Handler::admit`](super::Handler::admit) said of it then counts.
     pub fn set_data(&mut self, data: Option<Box<RawValue>>) {
-        self.gateway.set_data(&self.who, data);
+        self.gateway.clients_mut().set_data(&self.who, data);
     }
 
     /// Says who its client is from now on: it leaves the room of the user it was and enters that of the user it is. What it
@@ -88,7 +91,7 @@ impl<'a> Socket<'a> {
 
     /// Takes a newer token of the same user: from now on what that one says counts. Rooms stay as they are.
     pub(crate) fn refresh(&mut self, token: &str) -> Result<(), Refused> {
-        let identity = self.gateway.gate().verify(token, clock::wall_ms())?;
+        let identity = self.gate().verify(token, clock::wall_ms())?;
         if identity.name() != self.user() {
             return Err(Refused::forbidden("token: another user's; connect anew to become somebody else"));
         }
@@ -98,12 +101,12 @@ impl<'a> Socket<'a> {
 
     /// What checks tokens.
     pub(crate) fn gate(&self) -> &Gate {
-        self.gateway.gate()
+        &self.gateway.env().context.gate
     }
 
     /// Whether the configuration says how tokens are checked.
     pub(crate) fn takes_tokens(&self) -> bool {
-        self.gateway.gate().takes_tokens()
+        self.gate().takes_tokens()
     }
 
     /// What its client's token grants.
@@ -113,28 +116,28 @@ impl<'a> Socket<'a> {
 
     /// The node it is connected to: for whoever wants to come back to it later, from any thread.
     pub fn node(&self) -> Node {
-        self.gateway.to_node()
+        Node::new(self.gateway.env().context.clone())
     }
 
     /// Whether its client came back to it: it is in its rooms, and was given what it missed.
     pub fn was_recovered(&self) -> bool {
-        self.gateway.was_recovered(&self.who)
+        self.gateway.clients().was_recovered(&self.who)
     }
 
     /// Whether it is still there. It may not be when an answer comes, and is not in
     /// [`Handler::on_disconnect`](super::Handler::on_disconnect).
     pub fn is_connected(&self) -> bool {
-        !self.going && self.gateway.socket_of(&self.who).is_some()
+        !self.going && self.gateway.clients().socket(&self.who).is_some()
     }
 
     /// The rooms it is in; that of its own id is not among them.
     pub fn rooms(&self) -> Vec<&str> {
-        self.gateway.rooms_of(&self.who)
+        self.gateway.members().room_names(&self.who)
     }
 
     /// Whether it is in a room.
     pub fn is_in(&self, room: &str) -> bool {
-        self.gateway.is_in(&self.who, room)
+        self.gateway.members().is_in(&self.who, room)
     }
 
     /// Sends it an event. `args` are those behind the name.
@@ -143,7 +146,7 @@ impl<'a> Socket<'a> {
     /// The client could not read it or is gone, see [`SayError`]. Nothing was sent.
     pub fn emit(&mut self, event: &str, args: &Args) -> Result<(), SayError> {
         let packet = self.packet(event, None, args)?;
-        self.gateway.say(&self.who, &packet);
+        self.gateway.unicast().send(&self.who, &packet);
         Ok(())
     }
 
@@ -153,7 +156,7 @@ impl<'a> Socket<'a> {
     /// As [`Socket::emit`].
     pub fn emit_volatile(&mut self, event: &str, args: &Args) -> Result<bool, SayError> {
         let packet = self.packet(event, None, args)?;
-        Ok(self.gateway.say_volatile(&self.who, &packet))
+        Ok(self.gateway.unicast().send_volatile(&self.who, &packet))
     }
 
     /// Sends it an event and waits for its client's answer. `then` is called once: with the answer, or with why there is
@@ -168,10 +171,10 @@ impl<'a> Socket<'a> {
         timeout: Duration,
         then: impl FnOnce(&mut Socket<'_>, Result<Args, AskError>) + 'static,
     ) -> Result<(), SayError> {
-        let id = self.gateway.next_ask();
+        let id = self.gateway.acks_mut().next_id();
         let packet = self.packet(event, Some(id), args)?;
-        self.gateway.expect(&self.who, id, self.now + timeout, Waiter::Call(Box::new(then)))?;
-        self.gateway.say(&self.who, &packet);
+        self.gateway.acks_mut().expect(&self.who, id, self.now + timeout, Waiter::Call(Box::new(then)))?;
+        self.gateway.unicast().send(&self.who, &packet);
         Ok(())
     }
 
@@ -181,13 +184,13 @@ impl<'a> Socket<'a> {
     /// The client could not read it, see [`SayError`]. Nothing was sent, and the event stays unanswered.
     pub fn ack(&mut self, ack: Ack, args: &Args) -> Result<(), SayError> {
         check(args)?;
-        self.gateway.answer(ack, args.clone());
+        self.gateway.unicast().ack(ack, args.clone());
         Ok(())
     }
 
     /// Answers an event, if its client waits, with `{ok: false, code, message}`, and counts the refusal.
     pub fn refuse(&mut self, ack: impl Into<Option<Ack>>, why: &Refused) {
-        self.gateway.refuse(ack.into(), why);
+        self.gateway.unicast().refuse(ack.into(), why);
     }
 
     /// Takes it into a room; nobody is asked for permission. It receives what is published from the outcome on; the past
@@ -220,13 +223,13 @@ impl<'a> Socket<'a> {
         if let (Packet::Event { args: named, .. }, true) = (&mut packet, event.is_numeric()) {
             *named = envelope::named(envelope::EventName::new(event, true), args);
         }
-        self.gateway.say(&self.who, &packet);
+        self.gateway.unicast().send(&self.who, &packet);
         Ok(())
     }
 
     /// Delivers the messages that are pending in its rooms, so that the next `emit` or `ack` cannot overtake them.
     pub(crate) fn flush_rooms(&mut self) {
-        self.gateway.flush_rooms(&self.who);
+        self.gateway.fanout().deliver_socket(&self.who, Leaving::Namespace);
     }
 
     /// Queues its client's events until `later` has completed.
@@ -236,7 +239,7 @@ impl<'a> Socket<'a> {
 
     /// Answered when whoever may have to give the socket back to its client knows which rooms it is in now.
     pub(crate) fn settled(&mut self) -> Asked<'_, Published> {
-        let question = self.gateway.settled(&self.who);
+        let question = self.gateway.records().when_written(&self.who);
         Asked::new(self.gateway, question)
     }
 
@@ -276,33 +279,33 @@ impl<'a> Socket<'a> {
     /// The connection goes on. Happens when the handler has returned; what other nodes have acknowledged may not be here by then
     /// ([`Broadcast::disconnect_sockets`] waits for it).
     pub fn disconnect(&mut self) {
-        self.gateway.dismiss(self.who.clone(), Leaving::Namespace);
+        self.gateway.disconnect_after_call(self.who.clone(), Leaving::Namespace);
     }
 
     /// Closes its connection, with all namespaces: the client library comes back by itself. Happens when the handler has
     /// returned.
     pub fn close(&mut self) {
-        self.gateway.dismiss(self.who.clone(), Leaving::Connection);
+        self.gateway.disconnect_after_call(self.who.clone(), Leaving::Connection);
     }
 
     /// Whether a name is the id of a socket, or what an old client calls its own, here or elsewhere, alive or gone.
     pub fn is_socket_id(&self, name: &str) -> bool {
-        self.gateway.place_of(name).is_some() || self.gateway.by_own_name(name).is_some()
+        self.gateway.env().locate_socket(name).is_some() || self.gateway.env().context.by_own_name(name).is_some()
     }
 
     /// Refuses what has waited behind its client's own flood for too long.
     pub(crate) fn check_in_time(&self) -> Result<(), Refused> {
-        self.gateway.check_in_time()
+        self.gateway.pending().check_in_time()
     }
 
     /// A room as it was named, which may be by what an old client calls its socket.
     pub(super) fn room_named(&self, room: &str) -> ByteString {
-        self.gateway.by_own_name(room).unwrap_or_else(|| owned(room))
+        self.gateway.env().context.by_own_name(room).unwrap_or_else(|| owned(room))
     }
 
     /// What the names of rooms and events have to be like.
     pub(crate) fn names(&self) -> &Names {
-        self.gateway.names()
+        &self.gateway.env().context.names
     }
 
     pub(crate) fn who(&self) -> &Asker {
@@ -310,7 +313,7 @@ impl<'a> Socket<'a> {
     }
 
     pub(crate) fn identity(&self) -> Option<&Identity> {
-        self.gateway.socket_of(&self.who)?.identity.as_deref()
+        self.gateway.clients().identity(&self.who)
     }
 
     fn packet(&self, event: &str, id: Option<u64>, args: &Args) -> Result<Packet, SayError> {

@@ -12,7 +12,7 @@ use socket2::SockRef;
 use super::*;
 use crate::{
     app::gateway_alone,
-    metrics::UpgradeResult,
+    metrics::{self, UpgradeResult},
     shard::{handler::NoHandler, message},
     state::admission,
     util::clock,
@@ -42,7 +42,7 @@ impl World {
     fn polling() -> World {
         let mut gateway = gateway_alone("", NoHandler).unwrap();
         let now = clock::now();
-        let newcomer = gateway.context.admit([127, 0, 0, 1].into(), &admission::handshake(), now).ok().unwrap();
+        let newcomer = gateway.env.context.admit([127, 0, 0, 1].into(), &admission::handshake(), now).ok().unwrap();
         let (reply, opened) = oneshot::channel();
         gateway.open_polling(newcomer, reply, now);
         drop(opened);
@@ -52,14 +52,14 @@ impl World {
     async fn websocket() -> (World, StdStream) {
         let mut gateway = gateway_alone("", NoHandler).unwrap();
         let now = clock::now();
-        let newcomer = gateway.context.admit([127, 0, 0, 1].into(), &admission::handshake(), now).ok().unwrap();
+        let newcomer = gateway.env.context.admit([127, 0, 0, 1].into(), &admission::handshake(), now).ok().unwrap();
         let (server, client) = pair().await;
         gateway.open_websocket(newcomer, server, Bytes::new(), now);
         (World::of(gateway, now), client)
     }
 
     fn of(gateway: Gateway, now: Instant) -> World {
-        let (sid, key) = gateway.sids.iter().map(|(sid, key)| (*sid, *key)).next().unwrap();
+        let (sid, key) = gateway.clients.iter().map(|(key, connection)| (connection.sid, key)).next().unwrap();
         World { gateway, key, sid, now }
     }
 
@@ -71,7 +71,7 @@ impl World {
     }
 
     fn line(&self) -> Rc<Line> {
-        self.gateway.connections.get(self.key).unwrap().wire.as_ref().unwrap().line().clone()
+        self.gateway.clients.get(self.key).unwrap().wire.as_ref().unwrap().line().clone()
     }
 
     fn hear(&mut self, line: &Rc<Line>, text: &'static str) {
@@ -80,32 +80,32 @@ impl World {
 
     fn poll(&mut self) -> oneshot::Receiver<PollReply> {
         let (reply, answer) = oneshot::channel();
-        self.gateway.handle(message::Message::Get { sid: self.sid, reply }, self.now);
+        self.gateway.handle(message::Message::Http(message::HttpMessage::Get { sid: self.sid, reply }), self.now);
         answer
     }
 
     /// Gives the client something to read.
     fn say(&mut self, text: &'static str) {
-        self.gateway.connections.get_mut(self.key).unwrap().send(Message::Text(text.into()));
-        self.gateway.touch(self.key);
+        self.gateway.clients.get_mut(self.key).unwrap().send(Message::Text(text.into()));
+        self.gateway.clients.mark_dirty(self.key);
         self.gateway.turn(self.now);
     }
 
     /// More than the kernel takes.
     fn flood(&mut self) {
-        let connection = self.gateway.connections.get_mut(self.key).unwrap();
+        let connection = self.gateway.clients.get_mut(self.key).unwrap();
         connection.wire.as_mut().unwrap().own().resize(6 << 20, b'x');
-        self.gateway.touch(self.key);
+        self.gateway.clients.mark_dirty(self.key);
         self.gateway.turn(self.now);
-        assert_eq!(self.gateway.context.metrics.lagging_members.get(), 1, "it does not lag: nothing was tested");
+        assert_eq!(self.gateway.env.context.metrics.lagging_members.get(), 1, "it does not lag: nothing was tested");
     }
 
     fn is_open(&self) -> bool {
-        self.gateway.sids.contains_key(&self.sid)
+        self.gateway.clients.find_session(&self.sid).is_some()
     }
 
     fn upgrades(&self, result: UpgradeResult) -> u64 {
-        self.gateway.context.metrics.upgrades.of(result).get()
+        self.gateway.env.context.metrics.upgrades.of(result).get()
     }
 }
 
@@ -139,7 +139,7 @@ async fn a_websocket_that_was_told_to_close_is_neither_heard_nor_read_any_more()
     assert_eq!(read_all(&mut client), [0x88, 0]);
     let (second, mut client) = world.candidate().await;
     world.hear(&first, "2probe");
-    world.gateway.write_control(world.key, &first, b"bytes of a dead one");
+    world.gateway.clients.write_control(world.key, &first, b"bytes of a dead one");
     world.gateway.handle_websocket_closed(world.key, &first, true, Some(1002), world.now);
     world.gateway.turn(world.now);
     world.hear(&second, "2probe");
@@ -156,9 +156,9 @@ async fn what_a_blocked_candidate_did_not_take_is_not_for_the_next() {
     let (second, mut client) = world.candidate().await;
     world.hear(&second, "2probe");
     read(&mut client, b"\x81\x063probe");
-    assert!(!world.gateway.handle_writable(world.key, &first));
+    assert!(!world.gateway.fanout().handle_writable(world.key, &first));
     world.gateway.turn(world.now);
-    assert_eq!(world.gateway.context.metrics.lagging_members.get(), 0);
+    assert_eq!(world.gateway.env.context.metrics.lagging_members.get(), 0);
 }
 
 #[tokio::test]
@@ -194,7 +194,7 @@ async fn every_upgrade_is_counted_once_by_how_it_ended() {
     assert_eq!(count(UpgradeResult::TimedOut), 1);
     assert_eq!(count(UpgradeResult::Refused), 1);
     assert_eq!(count(UpgradeResult::Upgraded), 1);
-    let connections = &world.gateway.context.metrics.connections;
+    let connections = &world.gateway.env.context.metrics.connections;
     assert_eq!(connections.of(metrics::Transport::Polling).get(), 0);
     assert_eq!(connections.of(metrics::Transport::WebSocket).get(), 1);
 }
@@ -206,14 +206,14 @@ async fn nobody_lags_when_everybody_is_gone() {
         world.flood();
         world.gateway.close(world.key, ends, world.now);
         world.gateway.turn(world.now);
-        assert_eq!(world.gateway.context.metrics.lagging_members.get(), 0);
+        assert_eq!(world.gateway.env.context.metrics.lagging_members.get(), 0);
     }
     let (mut world, _client) = World::websocket().await;
     world.flood();
     let line = world.line();
     world.gateway.handle_websocket_closed(world.key, &line, false, Some(1002), world.now);
     world.gateway.turn(world.now);
-    assert_eq!(world.gateway.context.metrics.lagging_members.get(), 0);
+    assert_eq!(world.gateway.env.context.metrics.lagging_members.get(), 0);
 }
 
 #[tokio::test]
@@ -224,12 +224,12 @@ async fn a_laggard_that_goes_away_is_not_counted_as_slow() {
     drop(client);
     loop {
         line.tcp().writable().await.unwrap();
-        if !world.gateway.handle_writable(world.key, &line) {
+        if !world.gateway.fanout().handle_writable(world.key, &line) {
             break;
         }
     }
     world.gateway.turn(world.now);
-    let metrics = &world.gateway.context.metrics;
+    let metrics = &world.gateway.env.context.metrics;
     assert_eq!(metrics.connections_closed.of(metrics::CloseReason::TransportError).get(), 1);
     assert_eq!(metrics.slow_consumers_closed.get(), 0);
 }
@@ -242,7 +242,7 @@ async fn bytes_count_as_sent_when_they_have_left() {
     world.gateway.turn(world.now);
     let read = read_all(&mut client).len() as u64;
     assert!(read < 6 << 20, "the kernel took everything: nothing was tested");
-    assert_eq!(world.gateway.context.metrics.bytes_sent.get(), read);
+    assert_eq!(world.gateway.env.context.metrics.bytes_sent.get(), read);
 }
 
 #[tokio::test]
@@ -251,13 +251,15 @@ async fn packets_that_found_no_client_close_their_session() {
     drop(world.poll());
     world.say("a");
     assert!(!world.is_open(), "what comes next would follow a hole");
-    assert_eq!(world.gateway.context.metrics.connections_closed.of(metrics::CloseReason::TransportError).get(), 1);
+    assert_eq!(world.gateway.env.context.metrics.connections_closed.of(metrics::CloseReason::TransportError).get(), 1);
 
     let mut world = World::polling();
     let answer = world.poll();
     world.say("a");
     drop(answer);
-    world.gateway.handle(message::Message::GetAborted { sid: world.sid, lost: true }, world.now);
+    world
+        .gateway
+        .handle(message::Message::Http(message::HttpMessage::GetAborted { sid: world.sid, lost: true }), world.now);
     assert!(!world.is_open(), "what comes next would follow a hole");
 }
 

@@ -24,9 +24,11 @@ impl Crowd {
     }
 
     fn enter(&mut self, room: usize) {
-        let newcomer = self.gateway.context.admit([127, 0, 0, 1].into(), &admission::handshake(), self.now);
-        let (key, sid, _) = self.gateway.open(Transport::Polling, newcomer.ok().unwrap(), None, self.now);
-        self.gateway.arm(key);
+        let newcomer = self.gateway.env.context.admit([127, 0, 0, 1].into(), &admission::handshake(), self.now);
+        let (opened, _) =
+            connection::open(&self.gateway.env, Transport::Polling, newcomer.ok().unwrap(), None, self.now);
+        let (sid, key) = (opened.sid, self.gateway.clients.insert(opened));
+        self.gateway.clients.arm_timer(&self.gateway.env, key);
         assert!(answer(&mut self.poll(&sid)).unwrap().starts_with(b"0{"));
         self.post(&sid, format!("40\x1e420[\"room:join\",{{\"room\":\"r{room}\"}}]").into());
         self.gateway.turn(self.now);
@@ -37,13 +39,19 @@ impl Crowd {
     }
 
     fn post(&mut self, sid: &Sid, body: Bytes) {
-        self.gateway.handle(message::Message::PostStarted { sid: *sid, reply: oneshot::channel().0 }, self.now);
-        self.gateway.handle(message::Message::Post { sid: *sid, body, reply: oneshot::channel().0 }, self.now);
+        self.gateway.handle(
+            message::Message::Http(message::HttpMessage::PostStarted { sid: *sid, reply: oneshot::channel().0 }),
+            self.now,
+        );
+        self.gateway.handle(
+            message::Message::Http(message::HttpMessage::Post { sid: *sid, body, reply: oneshot::channel().0 }),
+            self.now,
+        );
     }
 
     fn poll(&mut self, sid: &Sid) -> oneshot::Receiver<PollReply> {
         let (reply, answer) = oneshot::channel();
-        self.gateway.handle(message::Message::Get { sid: *sid, reply }, self.now);
+        self.gateway.handle(message::Message::Http(message::HttpMessage::Get { sid: *sid, reply }), self.now);
         answer
     }
 }
@@ -76,7 +84,7 @@ fn a_publisher_whose_turn_comes_late_does_not_count_deliveries_backwards() {
         crowd.post(&sid, format!(r#"42["room:publish",{said}]"#).into());
         for _ in 0..4 {
             crowd.gateway.turn(crowd.now);
-            counted.push(crowd.gateway.context.metrics.deliveries.get());
+            counted.push(crowd.gateway.env.context.metrics.deliveries.get());
         }
     }
     assert!(counted.is_sorted() && counted.last() == Some(&399), "{counted:?}");

@@ -1,0 +1,168 @@
+//! The acks that this shard expects from its clients.
+//!
+//! Invariants:
+//! - Each expected ack completes once: by the client's reply, by its timeout, or by the end of its socket.
+//! - A connection has at most `OPEN_MAX` expected acks (more during a burst of broadcasts), and costs nothing while it
+//!   has none.
+//! - An ack that is not expected, or no longer, is ignored.
+
+use std::{
+    collections::{BTreeSet, HashMap},
+    time::Instant,
+};
+
+use mesh::NodeId;
+use protocol::socketio::Args;
+
+use super::{
+    broadcast_acks::{Back, Report, Survey},
+    clients::Asker,
+    env::Env,
+    members::Members,
+    unicast::Unicast,
+};
+use crate::{
+    metrics::Sent,
+    shard::handler::{SayError, Socket},
+    util::{conn_key::ConnKey, log_limit::warn_limited},
+};
+
+/// Questions that one connection may leave unanswered.
+const OPEN_MAX: usize = 256;
+
+/// The same for surveys, which other servers send in bursts, as long as the shard has fewer than `SHARD_OPEN_MAX` open.
+const BURST_OPEN_MAX: usize = 16_384;
+
+const SHARD_OPEN_MAX: usize = 262_144;
+
+/// Why a client did not answer.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum AskError {
+    /// Not in time. An answer that comes later is passed over.
+    #[error("no answer in time")]
+    Timeout,
+    /// The socket is gone.
+    #[error("the socket is gone")]
+    Gone,
+}
+
+/// A closure that is told a client's answer.
+type Listener = Box<dyn FnOnce(&mut Socket<'_>, Result<Args, AskError>)>;
+
+/// Who waits for a client's answer.
+pub(crate) enum Waiter {
+    /// The program.
+    Call(Listener),
+    /// A survey, whose shard is told.
+    Survey(Back),
+}
+
+/// An ack that a client has not sent yet.
+pub(super) struct ExpectedAck {
+    id: u64,
+    due: Instant,
+    pub(super) asker: Asker,
+    pub(super) waiter: Waiter,
+}
+
+/// The expected acks of a shard, and the source of ack ids.
+pub(crate) struct ClientAcks {
+    node: NodeId,
+    shard: u8,
+    shards: u64,
+    next: u64,
+    open: HashMap<ConnKey, Vec<ExpectedAck>>,
+    due: BTreeSet<(Instant, ConnKey, u64)>,
+}
+
+impl ClientAcks {
+    pub(super) fn new(env: &Env) -> ClientAcks {
+        let (node, shard, shards) = (env.context.node, env.shard, env.context.shards.len() as u64);
+        ClientAcks { node, shard, shards, next: 0, open: HashMap::new(), due: BTreeSet::new() }
+    }
+
+    /// Returns an ack id that is unused on this node. The shards' ids interleave, so one id is valid on all shards.
+    pub(crate) fn next_id(&mut self) -> u64 {
+        let id = self.next * self.shards + u64::from(self.shard);
+        // Clients read the id as a double. When the counter wraps, the id's previous use has long timed out.
+        self.next = (self.next + 1) % (1 << 30);
+        id
+    }
+
+    /// Returns an ack id that is unused in the whole cluster.
+    pub(super) fn next_cluster_id(&mut self) -> u64 {
+        // `next_id` is below 2³⁶, since there are at most 64 shards. With the node and the marker bit it is below 2⁵³.
+        1 << 52 | u64::from(self.node.0) << 36 | self.next_id()
+    }
+
+    /// Expects the ack `id` from a socket.
+    ///
+    /// # Errors
+    /// The socket's connection has too many unacknowledged events.
+    pub(crate) fn expect(&mut self, asker: &Asker, id: u64, due: Instant, waiter: Waiter) -> Result<(), SayError> {
+        let of_connection = self.open.entry(asker.key).or_default();
+        let may_burst = matches!(waiter, Waiter::Survey(_)) && self.due.len() < SHARD_OPEN_MAX;
+        let limit = if may_burst { BURST_OPEN_MAX } else { OPEN_MAX };
+        if of_connection.len() >= limit {
+            warn_limited!(limit, "a client has too many unacknowledged events; not sending it another (fixed limit)");
+            return Err(SayError::TooManyAsks);
+        }
+        self.due.insert((due, asker.key, id));
+        of_connection.push(ExpectedAck { id, due, asker: asker.clone(), waiter });
+        Ok(())
+    }
+
+    /// Sends a broadcast to its recipients on this shard, expects their acks, and reports their number to its origin.
+    pub(super) fn send_broadcast(&mut self, survey: &Survey, unicast: &mut Unicast<'_>) {
+        let Unicast { env, clients, rooms, outgoing, tally } = unicast;
+        let recipients = Members::new(clients, rooms).select(&survey.audience);
+        let shards = u8::try_from(self.shards).unwrap_or(u8::MAX);
+        survey.back.report(Report::Asked { clients: recipients.len(), shards }, env, outgoing);
+        for key in recipients {
+            let socket = clients.socket_in(key, &survey.audience.namespace);
+            let expected = socket
+                .is_some_and(|socket| self.expect(&socket, survey.id, survey.due, Waiter::Survey(survey.back)).is_ok());
+            match clients.get_mut(key).filter(|_| expected).map(|connection| connection.send_payload(&survey.payload)) {
+                Some(Ok(())) => {
+                    tally.note_sent(Sent::Event);
+                    clients.mark_dirty(key);
+                }
+                // A node encoded the payload, so this should not happen. If it does, the ack times out.
+                Some(Err(error)) => tracing::error!(%error, "a question that a node made cannot be read"),
+                None => survey.back.report(Report::Silence, env, outgoing),
+            }
+        }
+    }
+
+    /// Removes the entry for an ack that has arrived.
+    pub(super) fn take(&mut self, key: ConnKey, namespace: &str, id: u64) -> Option<ExpectedAck> {
+        self.remove(key, |open| open.id == id && open.asker.namespace == namespace)
+    }
+
+    /// Removes the oldest entry of a socket.
+    pub(super) fn take_any_of(&mut self, asker: &Asker) -> Option<ExpectedAck> {
+        self.remove(asker.key, |open| open.asker.socket == asker.socket)
+    }
+
+    /// Removes the next entry that has timed out.
+    pub(super) fn take_overdue(&mut self, now: Instant) -> Option<ExpectedAck> {
+        let (_, key, id) = *self.due.first().filter(|(due, _, _)| *due <= now)?;
+        self.remove(key, |open| open.id == id)
+    }
+
+    pub(super) fn poll_timeout(&self) -> Option<Instant> {
+        self.due.first().map(|(due, _, _)| *due)
+    }
+
+    fn remove(&mut self, key: ConnKey, wanted: impl Fn(&ExpectedAck) -> bool) -> Option<ExpectedAck> {
+        let of_connection = self.open.get_mut(&key)?;
+        let at = of_connection.iter().position(wanted)?;
+        // Not `swap_remove`: when a socket disconnects, its entries fail in the order in which they were added.
+        let open = of_connection.remove(at);
+        if of_connection.is_empty() {
+            self.open.remove(&key);
+        }
+        self.due.remove(&(open.due, key, open.id));
+        Some(open)
+    }
+}

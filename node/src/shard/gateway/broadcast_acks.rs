@@ -1,0 +1,268 @@
+//! One question to many clients: every shard of every node asks those it has, and the shard that wants to know collects the
+//! answers.
+//!
+//! Invariants: the question is encoded once, with one ack id for all; each shard says how many it asks and then what became
+//! of each, so that what was said before a node died is known; a survey ends when the last has spoken, and at the latest
+//! `GRACE` after its timeout: nodes that have not said everything by then, or whose link broke, are named; what it collects
+//! is bounded in bytes; it goes through the shards' mailboxes, this one's too, so that it never ends inside the call that
+//! started it.
+
+use std::{
+    collections::{BTreeSet, HashMap},
+    sync::Arc,
+    time::{Duration, Instant},
+};
+
+use bytes::Bytes;
+use mesh::{LANES, NodeId, wire::survey};
+use protocol::socketio::{Args, ROOT_NAMESPACE};
+
+use self::tally::{Observer, Tally};
+use super::{clients::Asker, env::Env, outgoing::Outgoing, overlap::Overlap};
+use crate::shard::{
+    handler::{Audience, Socket},
+    message::{HandlerMessage, Message},
+};
+
+mod tally;
+
+/// Rooms that one message of the mesh can name; a survey of more rooms is sent in parts.
+const PART_ROOMS: usize = 255;
+
+/// A room that nobody is in: no name has such a character.
+const NOBODY: &str = "\0";
+
+/// How long after the timeout other nodes may take to say who was silent.
+const GRACE: Duration = Duration::from_millis(250);
+
+/// What many clients answered.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Answers {
+    /// Each client's, in the order in which they came.
+    pub answers: Vec<Args>,
+    /// How many were asked.
+    pub asked: usize,
+    /// How many of them did not answer in time, or went away.
+    pub silent: usize,
+    /// Names of the nodes that were not heard to the end: they may have asked others too.
+    pub unheard: Vec<String>,
+}
+
+/// What the observer of a survey gets.
+#[derive(Debug)]
+pub(crate) enum Progress {
+    /// The event went to this many clients. Reported once, and only if every node has reported its share.
+    Counted(usize),
+    /// The acknowledgement of one client. It may come before the count.
+    Reply(Args),
+}
+
+/// Who is told the answers.
+pub(crate) type Collector = Box<dyn FnOnce(&mut Socket<'_>, Answers)>;
+
+/// The receiver of a broadcast's acks.
+pub(crate) enum AckSink {
+    /// Is called with this socket and all acks when the broadcast ends.
+    Collect(Asker, Collector),
+    /// Receives the progress as it happens.
+    Stream(Observer),
+}
+
+/// A question to many clients, as every shard gets it.
+#[derive(Debug)]
+pub(crate) struct Survey {
+    pub(crate) audience: Audience,
+    /// The ack id.
+    pub(crate) id: u64,
+    pub(crate) payload: Bytes,
+    pub(crate) due: Instant,
+    pub(crate) back: Back,
+}
+
+/// Where answers go.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Back {
+    pub(crate) node: NodeId,
+    pub(crate) shard: u8,
+    pub(crate) survey: u64,
+}
+
+/// What a shard says about a survey.
+#[derive(Debug)]
+pub(crate) enum Report {
+    /// So many clients are asked; once by each of the node's `shards`.
+    Asked { clients: usize, shards: u8 },
+    /// One of them answered.
+    Answer(Args),
+    /// One of them did not.
+    Silence,
+}
+
+impl Back {
+    /// Sends a report to the shard that started the broadcast.
+    pub(super) fn report(self, report: Report, env: &Env, outgoing: &mut Outgoing) {
+        let Back { node, shard, survey } = self;
+        if node == env.context.node {
+            return outgoing
+                .send_to_shard(shard, Message::Handler(HandlerMessage::Report { from: node, survey, report }));
+        }
+        let what = match report {
+            Report::Asked { clients, shards } => {
+                survey::What::Asked { clients: u32::try_from(clients).unwrap_or(u32::MAX), shards }
+            }
+            Report::Answer(Args { json, attachments }) => survey::What::Answer { json, attachments },
+            Report::Silence => survey::What::Silence,
+        };
+        outgoing.send_to_peer(node, shard % LANES, survey::Report { shard, survey, what }.encode());
+    }
+}
+
+/// The action when a broadcast ends.
+pub(super) enum Purpose {
+    /// Calls the collector with this socket.
+    Ask(Asker, Collector),
+    /// None: the observer already has every ack.
+    Stream,
+    /// Counts an arrival at this command barrier.
+    Settle(u64),
+}
+
+struct Open {
+    purpose: Purpose,
+    give_up_at: Instant,
+    tally: Tally,
+}
+
+/// The unfinished broadcasts with acks that this shard started.
+#[derive(Default)]
+pub(super) struct BroadcastAcks {
+    next: u64,
+    open: HashMap<u64, Open>,
+    due: BTreeSet<(Instant, u64)>,
+}
+
+impl BroadcastAcks {
+    /// Returns the address for the reports on a new broadcast.
+    pub(super) fn next_address(&mut self, env: &Env) -> Back {
+        self.next += 1;
+        Back { node: env.context.node, shard: env.shard, survey: self.next }
+    }
+
+    /// Sends a broadcast to every peer and to every shard of this node.
+    pub(super) fn start(
+        &mut self,
+        env: &Env,
+        survey: Survey,
+        sink: AckSink,
+        timeout: Duration,
+        outgoing: &mut Outgoing,
+    ) {
+        let (purpose, observer) = match sink {
+            AckSink::Collect(asker, collector) => (Purpose::Ask(asker, collector), None),
+            AckSink::Stream(observer) => (Purpose::Stream, Some(observer)),
+        };
+        let (back, give_up_at, peers) = (survey.back, survey.due + GRACE, env.live_peers());
+        let parts = split(survey);
+        let nodes = peers.iter().copied().chain([back.node]);
+        let tally = Tally::new(nodes, parts.len(), env.settings.session.max_payload).observed_by(observer);
+        self.insert(back.survey, Open { purpose, give_up_at, tally });
+        for part in parts.into_iter().map(Arc::new) {
+            if !peers.is_empty() {
+                let bytes = to_wire(&part, timeout).encode();
+                peers.iter().for_each(|node| outgoing.send_to_peer(*node, env.shard % LANES, bytes.clone()));
+            }
+            outgoing.send_to_shards(None, || Message::Handler(HandlerMessage::Survey(part.clone())));
+        }
+    }
+
+    /// Sends one peer a broadcast without recipients, for a command barrier. The reports of the peer's shards arrive
+    /// behind everything that they have sent to sockets of this shard.
+    pub(super) fn probe(&mut self, env: &Env, node: NodeId, barrier: u64, due: Instant, outgoing: &mut Outgoing) {
+        let back = self.next_address(env);
+        let tally = Tally::new([node].into_iter(), 1, 0);
+        self.insert(back.survey, Open { purpose: Purpose::Settle(barrier), give_up_at: due, tally });
+        let audience = Audience::of_room(ROOT_NAMESPACE.into(), NOBODY.into());
+        let survey = to_wire(&Survey { audience, id: 0, payload: Bytes::new(), due, back }, Duration::ZERO);
+        outgoing.send_to_peer(node, env.shard % LANES, survey.encode());
+    }
+
+    /// Adds the report of a shard of any node. Returns the broadcast's result if that was the last report.
+    pub(super) fn add_report(
+        &mut self,
+        env: &Env,
+        id: u64,
+        from: NodeId,
+        report: Report,
+    ) -> Option<(Purpose, Answers)> {
+        let tally = &mut self.open.get_mut(&id)?.tally;
+        tally.add(from, report);
+        if tally.is_complete() { self.finish(env, id) } else { None }
+    }
+
+    /// The ids of the broadcasts that wait for a node.
+    pub(super) fn waiting_for(&self, node: NodeId) -> Vec<u64> {
+        let waiting = self.open.iter().filter(|(_, open)| open.tally.awaited().any(|awaited| awaited == node));
+        waiting.map(|(id, _)| *id).collect()
+    }
+
+    /// Stops waiting for an unreachable node. Returns the broadcast's result if that was the last node.
+    pub(super) fn abandon_node(&mut self, env: &Env, id: u64, node: NodeId) -> Option<(Purpose, Answers)> {
+        let tally = &mut self.open.get_mut(&id)?.tally;
+        tally.give_up(node, env.node_name(node));
+        if tally.is_complete() { self.finish(env, id) } else { None }
+    }
+
+    /// Ends the next broadcast that has timed out, and returns its result.
+    pub(super) fn take_overdue(&mut self, env: &Env, now: Instant) -> Option<(Purpose, Answers)> {
+        let (_, id) = *self.due.first().filter(|(due, _)| *due <= now)?;
+        self.finish(env, id)
+    }
+
+    pub(super) fn poll_timeout(&self) -> Option<Instant> {
+        self.due.first().map(|(due, _)| *due)
+    }
+
+    fn insert(&mut self, id: u64, open: Open) {
+        self.due.insert((open.give_up_at, id));
+        self.open.insert(id, open);
+    }
+
+    fn finish(&mut self, env: &Env, id: u64) -> Option<(Purpose, Answers)> {
+        let Open { purpose, give_up_at, mut tally } = self.open.remove(&id)?;
+        self.due.remove(&(give_up_at, id));
+        for node in tally.awaited().collect::<Vec<_>>() {
+            tally.give_up(node, env.node_name(node));
+        }
+        Some((purpose, tally.into_answers()))
+    }
+}
+
+/// Splits a survey into parts that the mesh can carry. Each part excludes the rooms of the parts before it.
+fn split(survey: Survey) -> Vec<Survey> {
+    let Audience { namespace, rooms, except } = &survey.audience;
+    if rooms.len() <= PART_ROOMS {
+        return vec![survey];
+    }
+    let overlap = Overlap::new(rooms, except.len());
+    let parts = rooms.chunks(PART_ROOMS).enumerate().map(|(at, rooms)| {
+        let except = [except.clone(), overlap.excluding(at * PART_ROOMS)].concat();
+        let audience = Audience { namespace: namespace.clone(), rooms: rooms.into(), except };
+        Survey { audience, payload: survey.payload.clone(), ..survey }
+    });
+    parts.collect()
+}
+
+/// The question as other nodes get it.
+fn to_wire(survey: &Survey, timeout: Duration) -> survey::Survey {
+    let Survey { audience, id, payload, back, .. } = survey;
+    survey::Survey {
+        shard: back.shard,
+        survey: back.survey,
+        id: *id,
+        timeout_ms: u32::try_from(timeout.as_millis()).unwrap_or(u32::MAX),
+        namespace: audience.namespace.clone(),
+        rooms: audience.rooms.to_vec(),
+        except: audience.except.clone(),
+        payload: payload.clone(),
+    }
+}

@@ -1,0 +1,220 @@
+//! Calls into the handler: for events, for deferred results, and with the outcomes of requests.
+//!
+//! Invariants:
+//! - A call can reach the whole gateway, through the one `Socket` that it receives.
+//! - Calls never nest. Outcomes and disconnects that a call causes take effect after it has returned.
+//! - A panic in a call is caught here, and closes only the connection that the call was for.
+//! - While an event's result is deferred, its socket's later events wait. Other sockets continue, including those of
+//!   the same connection.
+//! - A deferred result that arrives after its socket is gone is still applied in that socket's name.
+
+use std::{
+    fmt,
+    future::poll_fn,
+    panic::{AssertUnwindSafe, catch_unwind, resume_unwind},
+    pin::Pin,
+    task::Poll,
+    time::Instant,
+};
+
+use protocol::{engine::session::CloseReason, socketio::Args};
+
+use super::{
+    Gateway,
+    acks::{AskError, ExpectedAck, Waiter},
+    broadcast_acks::{Answers, Purpose, Report},
+    clients::Asker,
+    outgoing::Task,
+    pending::Pending,
+};
+use crate::{
+    shard::{
+        commands::Leaving,
+        handler::{Ack, Code, Event, Handled, Handler, Later, Outcome, Refused, Socket, Then, Word},
+    },
+    util::{clock, conn_key::ConnKey},
+};
+
+/// Something to do with a socket on its own thread.
+pub(crate) type Errand = Box<dyn FnOnce(&mut Socket<'_>) + Send>;
+
+/// What the gateway does when a future has ended.
+pub(crate) type Resume = Box<dyn FnOnce(&mut Gateway, Instant)>;
+
+/// A future of the program, for the shard's driver to run.
+pub(crate) struct Awaited(pub(crate) Pin<Box<dyn Future<Output = Resume>>>);
+
+impl fmt::Debug for Awaited {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("Awaited")
+    }
+}
+
+impl Gateway {
+    /// Calls the handler with an event. Returns whether the result is deferred.
+    pub(super) fn call_on_event(&mut self, asker: Asker, event: &Event<'_>, ack: Option<Ack>, now: Instant) -> bool {
+        let later = self.call(asker, now, |handler, socket| match handler.on_event(socket, event, ack) {
+            Handled::Yes => None,
+            Handled::No(ack) => {
+                socket.refuse(ack, &unhandled(event.name()));
+                None
+            }
+            Handled::Later(later) => Some((socket.who().clone(), later)),
+        });
+        let Some((asker, later)) = later.flatten() else { return false };
+        self.await_handled(asker, event.name().to_owned(), later);
+        true
+    }
+
+    /// Queues a socket's events until a deferred result has completed, then handles them up to the next deferred one.
+    pub(crate) fn await_handled(&mut self, asker: Asker, event: String, later: Later<Handled>) {
+        if self.clients.socket(&asker).is_some() {
+            self.queues.block(&asker.socket);
+        }
+        self.await_deferred(asker, later, move |gateway, asker, handled, now| {
+            match handled {
+                Handled::Yes => {}
+                Handled::No(ack) => gateway.unicast().refuse(ack, &unhandled(&event)),
+                Handled::Later(later) => return gateway.await_handled(asker, event, later),
+            }
+            while let Some((args, ack)) = gateway.queues.pop_event(&asker.socket) {
+                // The name was validated before the event was queued.
+                let Ok(name) = args.event_name() else { continue };
+                if gateway.call_on_event(asker.clone(), &Event::new(name, &args), ack, now) {
+                    return;
+                }
+            }
+        });
+    }
+
+    /// Has the shard run a future of the handler, and calls `then` with its result.
+    pub(super) fn await_deferred<T: 'static>(
+        &mut self,
+        asker: Asker,
+        later: Later<T>,
+        then: impl FnOnce(&mut Gateway, Asker, T, Instant) + 'static,
+    ) {
+        let future = contained(later.into_future());
+        self.outgoing.spawn(Task::Await(Awaited(Box::pin(async move {
+            let finish = future.await;
+            let resume: Resume = Box::new(move |gateway, now| {
+                if let Some(result) = gateway.call(asker.clone(), now, |_, socket| finish(socket)) {
+                    then(gateway, asker, result, now);
+                }
+            });
+            resume
+        }))));
+    }
+
+    /// Delivers the outcome of a request to the destination that its requester chose.
+    pub(super) fn resolve(&mut self, asker: Asker, then: Then, outcome: Result<Outcome, Refused>) {
+        if let (Err(refused), false) = (&outcome, matches!(then, Then::Part(_) | Then::Settled(_))) {
+            self.tally.rejected.push(refused.code.reason());
+        }
+        match then {
+            Then::Nothing => {}
+            Then::Ack(ack) => self.unicast().ack_outcome(ack, outcome),
+            Then::Call(call) => {
+                self.call(asker, clock::now(), |_, socket| call(socket, outcome));
+            }
+            Then::Part(union) => {
+                if let Some((Pending { asker, then, .. }, outcome)) = self.pending.complete_part(union, outcome.err()) {
+                    self.resolve(asker, then, outcome.map(Outcome::Published));
+                }
+            }
+            Then::Order(command) => self.commands.complete_join(command, outcome.is_err()),
+            Then::Settled(barrier) => self.arrive_at_barrier(barrier, clock::now()),
+            Then::Return => self.handle_rejoined(&asker, outcome),
+        }
+    }
+
+    /// Delivers a client's ack, or the reason why there is none.
+    pub(super) fn complete_ack(&mut self, expected: ExpectedAck, ack: Result<Args, AskError>, now: Instant) {
+        match expected.waiter {
+            Waiter::Call(call) => {
+                self.call(expected.asker, now, |_, socket| call(socket, ack));
+            }
+            Waiter::Survey(back) => {
+                back.report(ack.map_or(Report::Silence, Report::Answer), &self.env, &mut self.outgoing)
+            }
+        }
+    }
+
+    /// Delivers the result of a broadcast with acks.
+    pub(super) fn complete_broadcast(&mut self, (sink, answers): (Purpose, Answers), now: Instant) {
+        match sink {
+            Purpose::Ask(asker, collector) => {
+                self.call(asker, now, |_, socket| collector(socket, answers));
+            }
+            Purpose::Stream => {}
+            Purpose::Settle(barrier) => self.arrive_at_barrier(barrier, now),
+        }
+    }
+
+    /// Disconnects a socket when the current call has returned.
+    pub(crate) fn disconnect_after_call(&mut self, asker: Asker, leaving: Leaving) {
+        self.queues.push_disconnect(asker, leaving);
+    }
+
+    /// Calls the handler with a socket. Returns `None` if it panicked.
+    pub(super) fn call<T>(
+        &mut self,
+        asker: Asker,
+        now: Instant,
+        call: impl FnOnce(&dyn Handler, &mut Socket<'_>) -> T,
+    ) -> Option<T> {
+        let (context, key) = (self.env.context.clone(), asker.key);
+        let result = self.catch_panic(|gateway| call(&*context.handler, &mut Socket::new(gateway, asker, now)));
+        self.finish_call(key, result, now)
+    }
+
+    /// Calls the handler about a connection, without a socket. Returns `None` if it panicked.
+    pub(super) fn consult<T>(&mut self, key: ConnKey, now: Instant, call: impl FnOnce(&dyn Handler) -> T) -> Option<T> {
+        let result = self.catch_panic(|gateway| call(&*gateway.env.context.handler));
+        self.finish_call(key, result, now)
+    }
+
+    /// Closes the connection if the handler panicked, and performs the disconnects that the handler requested.
+    fn finish_call<T>(&mut self, key: ConnKey, result: Option<T>, now: Instant) -> Option<T> {
+        if result.is_none() {
+            self.close(key, CloseReason::ServerClose, now);
+        }
+        for (asker, leaving) in self.queues.take_disconnects() {
+            self.disconnect(&asker, leaving, now);
+        }
+        result
+    }
+
+    /// Runs handler code and returns `None` if it panicked. The gateway stays consistent, because handler code runs
+    /// between the gateway's operations and never inside one.
+    pub(super) fn catch_panic<T>(&mut self, call: impl FnOnce(&mut Gateway) -> T) -> Option<T> {
+        let result = catch_unwind(AssertUnwindSafe(|| call(self))).ok();
+        if result.is_none() {
+            self.env.context.metrics.panics.inc();
+            tracing::error!("the handler panicked; the connection it was called for is closed");
+        }
+        result
+    }
+}
+
+/// Nobody knows an event.
+fn unhandled(event: &str) -> Refused {
+    Refused::new(Code::UnhandledEvent, format!("nobody handles the event {event:?} here"))
+}
+
+/// A panic in a future is that of the word it would have said: it ends its connection, as in any other call.
+async fn contained<T: 'static>(mut future: Pin<Box<dyn Future<Output = Word<T>>>>) -> Word<T> {
+    poll_fn(|cx| match catch_unwind(AssertUnwindSafe(|| future.as_mut().poll(cx))) {
+        Ok(polled) => polled,
+        Err(panic) => {
+            let word: Word<T> = Box::new(|_| resume_unwind(panic));
+            Poll::Ready(word)
+        }
+    })
+    .await
+}
+
+#[cfg(test)]
+mod deferred_tests;
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,333 @@
+//! The connections of a shard and their sockets, with the indexes, timers and flush lists that refer to them.
+//!
+//! Invariants:
+//! - A connection is indexed by its session id, and a socket by its socket id, for exactly as long as it exists.
+//! - A connection has one effective timer, the earliest. Superseded entries are skipped when they come due.
+//! - A connection is on the flush list at most once.
+//! - A failed write only marks its connection as broken. It is closed later, when no room's members are being iterated.
+
+use std::{
+    cmp::Reverse,
+    collections::{BinaryHeap, HashMap},
+    rc::Rc,
+    time::Instant,
+};
+
+use bytestring::ByteString;
+use protocol::{engine::session::CloseReason, sid::Sid};
+use serde_json::value::RawValue;
+use slab::Slab;
+use smallvec::SmallVec;
+
+use super::{
+    env::Env,
+    outgoing::{Outgoing, Task},
+};
+use crate::{
+    shard::{
+        connection::{Connection, Socket},
+        counters::Tally,
+        handler::Identity,
+        recovery::{Phase, Return, Session},
+        ws_writer::{Line, Next},
+    },
+    util::conn_key::{ConnKey, OwnMap},
+};
+
+/// Refers to a socket. The socket may be gone, or replaced by another in the same namespace, when the reference is used.
+#[derive(Clone, Debug)]
+pub(crate) struct Asker {
+    pub(crate) key: ConnKey,
+    pub(crate) namespace: ByteString,
+    /// The socket id that the client sees.
+    pub(crate) socket: ByteString,
+}
+
+/// All connections and sockets of a shard.
+#[derive(Default)]
+pub(crate) struct Clients {
+    /// Each connection with the serial of its key.
+    connections: Slab<(u32, Connection)>,
+    next_serial: u32,
+    by_sid: HashMap<Sid, ConnKey>,
+    by_socket_id: OwnMap<ByteString, ConnKey>,
+    timers: BinaryHeap<Reverse<(Instant, ConnKey)>>,
+    /// Connections with output to flush in this turn.
+    dirty: Vec<ConnKey>,
+    /// Connections to close in this turn.
+    broken: Vec<(ConnKey, CloseReason)>,
+}
+
+/// Connections.
+impl Clients {
+    pub(super) fn insert(&mut self, connection: Connection) -> ConnKey {
+        self.next_serial = self.next_serial.wrapping_add(1);
+        let (sid, serial) = (connection.sid, self.next_serial);
+        let key = key(self.connections.insert((serial, connection)), serial);
+        self.by_sid.insert(sid, key);
+        key
+    }
+
+    /// Removes a connection whose sockets have been removed.
+    pub(super) fn remove(&mut self, key: ConnKey) -> Option<Connection> {
+        self.get(key)?;
+        let (_, connection) = self.connections.try_remove(key.index as usize)?;
+        self.by_sid.remove(&connection.sid);
+        Some(connection)
+    }
+
+    pub(super) fn get(&self, key: ConnKey) -> Option<&Connection> {
+        let (serial, connection) = self.connections.get(key.index as usize)?;
+        if *serial == key.serial { Some(connection) } else { None }
+    }
+
+    pub(super) fn get_mut(&mut self, key: ConnKey) -> Option<&mut Connection> {
+        let (serial, connection) = self.connections.get_mut(key.index as usize)?;
+        if *serial == key.serial { Some(connection) } else { None }
+    }
+
+    /// Returns the connection only while `line` is its WebSocket. Input from a replaced or closed one must be ignored.
+    pub(super) fn get_by_websocket(&mut self, key: ConnKey, line: &Rc<Line>) -> Option<&mut Connection> {
+        let connection = self.get_mut(key)?;
+        connection.wire.as_ref().is_some_and(|wire| wire.is(line)).then_some(connection)
+    }
+
+    pub(super) fn find_session(&self, sid: &Sid) -> Option<ConnKey> {
+        self.by_sid.get(sid).copied()
+    }
+
+    pub(super) fn iter(&self) -> impl Iterator<Item = (ConnKey, &Connection)> {
+        self.connections.iter().map(|(index, (serial, connection))| (key(index, *serial), connection))
+    }
+
+    /// The size limit of a connection's next message. It is lower until the client has connected to a namespace.
+    pub(crate) fn message_max(&self, env: &Env, key: ConnKey) -> usize {
+        let max = env.settings.session.max_payload;
+        let connected = self.get(key).is_none_or(|connection| connection.connecting_since.is_none());
+        if connected { max } else { max.min(env.settings.config.limits.connect_bytes.bytes()) }
+    }
+}
+
+/// Sockets.
+impl Clients {
+    /// Adds a socket that its client does not know of yet. Returns `false` if the connection is gone.
+    pub(super) fn insert_socket(&mut self, asker: &Asker) -> bool {
+        let Some(connection) = self.get_mut(asker.key) else { return false };
+        connection.sockets.push(Socket {
+            namespace: asker.namespace.clone(),
+            id: asker.socket.clone(),
+            identity: None,
+            rooms: SmallVec::new(),
+            joining: SmallVec::new(),
+            recovery: None,
+        });
+        self.by_socket_id.insert(asker.socket.clone(), asker.key);
+        true
+    }
+
+    pub(super) fn remove_socket(&mut self, asker: &Asker) -> Option<Socket> {
+        let sockets = &mut self.get_mut(asker.key)?.sockets;
+        let socket = sockets.swap_remove(sockets.iter().position(|socket| socket.id == asker.socket)?);
+        self.by_socket_id.remove(&socket.id);
+        Some(socket)
+    }
+
+    /// Gives a socket another id. Fails if the socket is gone, or if another socket of this shard has that id.
+    pub(super) fn rename_socket(&mut self, asker: &Asker, id: ByteString) -> Option<Asker> {
+        if *id != *asker.socket && self.by_socket_id.contains_key(&id) {
+            return None;
+        }
+        self.socket_mut(asker)?.id = id.clone();
+        self.by_socket_id.remove(&asker.socket);
+        self.by_socket_id.insert(id.clone(), asker.key);
+        Some(Asker { socket: id, ..asker.clone() })
+    }
+
+    /// Returns the socket, unless it is gone or another one has replaced it.
+    pub(crate) fn socket(&self, asker: &Asker) -> Option<&Socket> {
+        let socket = self.get(asker.key)?.socket(&asker.namespace)?;
+        (socket.id == asker.socket).then_some(socket)
+    }
+
+    pub(super) fn socket_mut(&mut self, asker: &Asker) -> Option<&mut Socket> {
+        let socket = self.get_mut(asker.key)?.socket_mut(&asker.namespace)?;
+        (socket.id == asker.socket).then_some(socket)
+    }
+
+    /// Finds the socket that a connection has in a namespace.
+    pub(super) fn socket_in(&self, key: ConnKey, namespace: &str) -> Option<Asker> {
+        let socket = self.get(key)?.socket(namespace)?;
+        Some(Asker { key, namespace: socket.namespace.clone(), socket: socket.id.clone() })
+    }
+
+    /// Finds a socket by its id.
+    pub(super) fn find_socket(&self, id: &str) -> Option<Asker> {
+        let key = self.connection_of_socket(id)?;
+        let socket = self.get(key)?.sockets.iter().find(|socket| socket.id == id)?;
+        Some(Asker { key, namespace: socket.namespace.clone(), socket: socket.id.clone() })
+    }
+
+    pub(super) fn connection_of_socket(&self, id: &str) -> Option<ConnKey> {
+        self.by_socket_id.get(id).copied()
+    }
+
+    /// The identity of a socket, or `None` if it is anonymous or gone.
+    pub(crate) fn identity(&self, asker: &Asker) -> Option<&Identity> {
+        self.socket(asker)?.identity.as_deref()
+    }
+
+    /// Replaces the data that the handler keeps with a socket.
+    pub(crate) fn set_data(&mut self, asker: &Asker, data: Option<Box<RawValue>>) {
+        let Some(socket) = self.socket_mut(asker) else { return };
+        let identity = Identity { data, ..socket.identity.take().map(|identity| *identity).unwrap_or_default() };
+        socket.identity = (!identity.is_anonymous()).then(|| Box::new(identity));
+    }
+
+    /// The recovery state of a socket, if it is recoverable.
+    pub(super) fn recovery_mut(&mut self, asker: &Asker) -> Option<&mut Session> {
+        self.socket_mut(asker)?.recovery.as_deref_mut()
+    }
+
+    /// The state of a socket's recovery, while that is in progress.
+    pub(super) fn recovering_mut(&mut self, asker: &Asker) -> Option<&mut Return> {
+        match &mut self.recovery_mut(asker)?.phase {
+            Phase::Returning(recovering) => Some(recovering),
+            Phase::Opening(_) | Phase::Live => None,
+        }
+    }
+
+    /// Whether the socket continues a recovered session.
+    pub(crate) fn was_recovered(&self, asker: &Asker) -> bool {
+        self.socket(asker).and_then(|socket| socket.recovery.as_deref()).is_some_and(|session| session.recovered)
+    }
+
+    /// Whether the socket's client still waits for the reply to its CONNECT.
+    pub(super) fn is_connecting(&self, asker: &Asker) -> bool {
+        self.socket(asker).and_then(|socket| socket.recovery.as_deref()).is_some_and(|session| !session.is_live())
+    }
+
+    #[cfg(test)]
+    pub(super) fn socket_count(&self) -> usize {
+        self.by_socket_id.len()
+    }
+}
+
+/// Timers.
+impl Clients {
+    /// Sets the connection's timer, if its earliest deadline is earlier than the timer that is set.
+    pub(super) fn arm_timer(&mut self, env: &Env, key: ConnKey) {
+        let timeout = env.settings.config.socketio.connect_timeout;
+        let Some(connection) = self.get_mut(key) else { return };
+        let connect_by = connection.connecting_since.map(|since| since + timeout);
+        let (assembly, resume) = (connection.conduct.assemble_by(), connection.conduct.resume_at());
+        let due = [connection.session.poll_timeout(), connect_by, connection.known_until, assembly, resume];
+        let Some(due) = due.into_iter().flatten().min() else { return };
+        if connection.timer_at.is_none_or(|at| due < at) {
+            connection.timer_at = Some(due);
+            self.timers.push(Reverse((due, key)));
+        }
+    }
+
+    /// Returns the next connection whose timer is due, and clears the timer.
+    pub(super) fn pop_due(&mut self, now: Instant) -> Option<ConnKey> {
+        while let Some(Reverse((at, key))) = self.timers.peek().copied()
+            && at <= now
+        {
+            self.timers.pop();
+            if let Some(connection) = self.get_mut(key).filter(|connection| connection.timer_at == Some(at)) {
+                connection.timer_at = None;
+                return Some(key);
+            }
+        }
+        None
+    }
+
+    pub(super) fn poll_timeout(&self) -> Option<Instant> {
+        self.timers.peek().map(|Reverse((at, _))| *at)
+    }
+}
+
+/// Flushing.
+impl Clients {
+    /// Schedules a flush of the connection in this turn.
+    pub(super) fn mark_dirty(&mut self, key: ConnKey) {
+        if let Some(connection) = self.get_mut(key)
+            && !std::mem::replace(&mut connection.dirty, true)
+        {
+            self.dirty.push(key);
+        }
+    }
+
+    /// Schedules the connection to be closed in this turn.
+    pub(super) fn mark_broken(&mut self, key: ConnKey, reason: CloseReason) {
+        self.broken.push((key, reason));
+    }
+
+    pub(super) fn needs_flush(&self) -> bool {
+        !(self.dirty.is_empty() && self.broken.is_empty())
+    }
+
+    /// Takes the flush list. The caller passes each key to `begin_flush`.
+    pub(super) fn take_dirty(&mut self) -> Vec<ConnKey> {
+        std::mem::take(&mut self.dirty)
+    }
+
+    /// Allows a connection to be marked dirty again. Returns it, unless it is gone.
+    pub(super) fn begin_flush(&mut self, key: ConnKey) -> Option<&Connection> {
+        let connection = self.get_mut(key)?;
+        connection.dirty = false;
+        Some(connection)
+    }
+
+    pub(super) fn pop_broken(&mut self) -> Option<(ConnKey, CloseReason)> {
+        self.broken.pop()
+    }
+
+    /// Writes a WebSocket's queued output now, as far as the kernel accepts it.
+    pub(super) fn flush(&mut self, env: &Env, key: ConnKey, outgoing: &mut Outgoing, tally: &mut Tally) {
+        if let Some(wire) = self.get_mut(key).and_then(|connection| connection.wire.as_mut()) {
+            let next = wire.flush(env.queue_bytes(), tally);
+            self.after_write(key, next, outgoing);
+        }
+    }
+
+    /// Schedules the follow-up to a write: a wait until the WebSocket is writable, or the end of the connection.
+    #[inline]
+    pub(super) fn after_write(&mut self, key: ConnKey, next: Next, outgoing: &mut Outgoing) {
+        match next {
+            Next::Nothing => {}
+            Next::Await(line) => outgoing.spawn(Task::AwaitWritable(key, line)),
+            Next::Behind => self.broken.push((key, CloseReason::SlowConsumer)),
+            Next::Lost => self.broken.push((key, CloseReason::TransportError)),
+        }
+    }
+
+    /// Queues bytes from the WebSocket layer itself: a pong, or the echo of a close frame.
+    pub(crate) fn write_control(&mut self, key: ConnKey, line: &Rc<Line>, bytes: &[u8]) {
+        if let Some(wire) = self.get_by_websocket(key, line).and_then(|connection| connection.wire.as_mut()) {
+            wire.own().extend_from_slice(bytes);
+            self.mark_dirty(key);
+        }
+    }
+
+    /// Samples the send queue of each lagging client, and marks those that do not catch up as broken. While no client
+    /// of the node lags, no connection is visited.
+    pub(super) fn check_lagging(&mut self, env: &Env) {
+        let metrics = &env.context.metrics;
+        if metrics.lagging_members.get() == 0 {
+            return;
+        }
+        for (index, (serial, connection)) in &mut self.connections {
+            let Some(wire) = connection.wire.as_mut().filter(|wire| wire.lags()) else { continue };
+            metrics.send_queue_bytes.observe(wire.behind());
+            if wire.stays_behind(env.queue_bytes()) {
+                self.broken.push((key(index, *serial), CloseReason::SlowConsumer));
+            }
+        }
+    }
+}
+
+fn key(index: usize, serial: u32) -> ConnKey {
+    // A process holds far fewer than 2³² descriptors.
+    ConnKey { index: u32::try_from(index).unwrap_or(u32::MAX), serial }
+}

@@ -1,0 +1,175 @@
+//! The commands that this shard has received and not finished: bulk joins, and commands that wait at a barrier.
+//!
+//! A backend may publish a farewell, get the ack, and then disconnect the client. The command and the message travel
+//! by different routes, so the command could arrive first. A command that removes sockets from rooms or disconnects
+//! them therefore waits at a *barrier* on the sockets' shard. It passes when their rooms have delivered everything that
+//! was committed when it arrived, and the node that sent it has nothing else in flight to them.
+//!
+//! Invariants:
+//! - A command's sockets are fixed when it arrives.
+//! - A command at a barrier is executed once, after `BARRIER_TIMEOUT` at the latest, so a silent owner cannot block it.
+//! - A bulk join is reported when its last join has a reply. Its sockets receive nothing that was acknowledged before.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+    time::{Duration, Instant},
+};
+
+use bytestring::ByteString;
+use mesh::{
+    Responder,
+    room::RoomKey,
+    wire::sockets::{Done, Told},
+};
+use slab::Slab;
+use tokio::sync::oneshot;
+
+use super::{
+    clients::{Asker, Clients},
+    members::Members,
+    reply,
+};
+use crate::shard::{
+    commands::{Deed, Order, merged},
+    room::{RoomId, Rooms},
+};
+
+pub(super) mod listing;
+
+/// Shorter than a backend waits for a command, and longer than a room is without an owner when a node fails.
+const BARRIER_TIMEOUT: Duration = Duration::from_millis(1_500);
+
+/// An order to carry out, and who gets what came of it.
+#[derive(Debug)]
+pub(crate) struct Carry {
+    pub(crate) order: Order,
+    pub(crate) back: Giver,
+}
+
+/// Who gave an order.
+#[derive(Debug)]
+pub(crate) enum Giver {
+    /// Another node, which wants to know what this one did.
+    Peer(Responder),
+    /// A program, for which it is carried out on all nodes, by the token of its question.
+    Question { token: u64, patience: Duration },
+}
+
+/// A command with the sockets that it selected on this shard.
+pub(super) struct LocalCommand {
+    pub(super) order: Arc<Order>,
+    pub(super) sockets: Vec<Asker>,
+    pub(super) reply: oneshot::Sender<Done>,
+}
+
+impl LocalCommand {
+    pub(super) fn new(
+        order: Arc<Order>,
+        reply: oneshot::Sender<Done>,
+        clients: &Clients,
+        rooms: &Rooms,
+    ) -> LocalCommand {
+        let selected = Members::new(clients, rooms).select(&order.audience);
+        let sockets =
+            selected.into_iter().filter_map(|key| clients.socket_in(key, &order.audience.namespace)).collect();
+        LocalCommand { order, sockets, reply }
+    }
+
+    /// The rooms of this shard that the command removes its sockets from, or flushes.
+    pub(super) fn affected_rooms(&self, clients: &Clients, rooms: &Rooms) -> BTreeSet<RoomId> {
+        let find = |room: &ByteString| rooms.find(&RoomKey::new(&self.order.audience.namespace, room));
+        match &self.order.deed {
+            _ if self.sockets.is_empty() => BTreeSet::new(),
+            Deed::Leave(names) | Deed::Flush(names) => names.iter().filter_map(find).collect(),
+            Deed::Disconnect(leaving) => {
+                let members = Members::new(clients, rooms);
+                self.sockets.iter().flat_map(|socket| members.rooms_left_by(socket, *leaving)).collect()
+            }
+            Deed::List { .. } | Deed::Join(_) | Deed::Rooms { .. } => BTreeSet::new(),
+        }
+    }
+
+    /// Replies with the number of sockets.
+    pub(super) fn finish(self) {
+        reply(self.reply, Done { count: self.sockets.len() as u64, ..Done::default() });
+    }
+
+    /// Replies with the number of sockets and a page of at most `limit` entries.
+    pub(super) fn finish_listing(self, entries: Vec<Told>, limit: usize) {
+        let done = Done { count: self.sockets.len() as u64, sockets: entries, ..Done::default() };
+        reply(self.reply, merged(vec![done], limit));
+    }
+}
+
+struct BulkJoin {
+    /// Joins without a reply.
+    left: usize,
+    done: Done,
+    reply: oneshot::Sender<Done>,
+}
+
+struct Barrier {
+    command: LocalCommand,
+    /// Rooms and nodes that have not replied.
+    left: usize,
+    deadline: Instant,
+}
+
+/// The unfinished commands of a shard.
+#[derive(Default)]
+pub(super) struct Commands {
+    joins: Slab<BulkJoin>,
+    /// By id. Ids rise with time, so the first barrier has the earliest deadline.
+    barriers: BTreeMap<u64, Barrier>,
+    last_barrier: u64,
+}
+
+impl Commands {
+    /// Starts counting the joins of `sockets` sockets into `rooms` rooms, and returns the id for `complete_join`. If there
+    /// are no joins, replies at once.
+    pub(super) fn begin_joins(&mut self, sockets: usize, rooms: usize, to: oneshot::Sender<Done>) -> Option<usize> {
+        let (left, done) = (sockets * rooms, Done { count: sockets as u64, ..Done::default() });
+        if left == 0 {
+            reply(to, done);
+            return None;
+        }
+        Some(self.joins.insert(BulkJoin { left, done, reply: to }))
+    }
+
+    /// Counts the reply to one join of a bulk join, and replies to the command after the last.
+    pub(super) fn complete_join(&mut self, id: usize, refused: bool) {
+        let Some(join) = self.joins.get_mut(id) else { return };
+        join.left = join.left.saturating_sub(1);
+        join.done.refused += u64::from(refused);
+        if join.left == 0 {
+            let join = self.joins.remove(id);
+            reply(join.reply, join.done);
+        }
+    }
+
+    /// Holds a command until `advance_barrier` has been called `arrivals` times. Returns the barrier's id and deadline.
+    pub(super) fn add_barrier(&mut self, command: LocalCommand, arrivals: usize, now: Instant) -> (u64, Instant) {
+        self.last_barrier += 1;
+        let deadline = now + BARRIER_TIMEOUT;
+        self.barriers.insert(self.last_barrier, Barrier { command, left: arrivals, deadline });
+        (self.last_barrier, deadline)
+    }
+
+    /// Counts a room or node that has replied, or never will. Returns the command after the last one.
+    pub(super) fn advance_barrier(&mut self, id: u64) -> Option<LocalCommand> {
+        let barrier = self.barriers.get_mut(&id)?;
+        barrier.left = barrier.left.saturating_sub(1);
+        if barrier.left > 0 { None } else { self.barriers.remove(&id).map(|barrier| barrier.command) }
+    }
+
+    /// Takes the next command whose barrier has timed out.
+    pub(super) fn take_overdue(&mut self, now: Instant) -> Option<LocalCommand> {
+        let first = self.barriers.first_entry().filter(|first| first.get().deadline <= now)?;
+        Some(first.remove().command)
+    }
+
+    pub(super) fn poll_timeout(&self) -> Option<Instant> {
+        self.barriers.first_key_value().map(|(_, barrier)| barrier.deadline)
+    }
+}

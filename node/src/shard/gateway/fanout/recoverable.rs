@@ -1,0 +1,177 @@
+//! Delivery to members whose clients can come back: each event ends with how far its member has got.
+//!
+//! Invariants: a room's turn is put together once for all members that are equally far in equal rooms, and leaves in one write
+//! for each; a member's position moves with the event that takes it there, so a client that got one event of a turn and not the
+//! next says so; what comes for a session that is on its way back is held until it is there.
+
+use std::collections::HashMap;
+
+use bytes::Bytes;
+use mesh::room::RoomKey;
+use protocol::{
+    engine::session::CloseReason,
+    socketio::{OpenEvent, Parser, transcode},
+};
+use smallvec::SmallVec;
+
+use super::Fanout;
+use crate::{
+    shard::{
+        gateway::{env::Env, epochs, members::Members},
+        recovery::{Phase, Positions, Session, place},
+        room::{Form, Room, RoomId, Spoken},
+    },
+    util::conn_key::ConnKey,
+};
+
+/// One event of a turn.
+struct Said<'a> {
+    spoken: &'a Spoken,
+    /// The position that it takes a member to.
+    at: Option<(u64, u64)>,
+    /// `None` = nothing is put behind its arguments.
+    event: Option<OpenEvent>,
+    /// The notice of its position, if somebody asked for that.
+    notice: Option<OpenEvent>,
+}
+
+/// A turn as those get it who were equally far.
+struct Told {
+    upto: Positions,
+    frames: Bytes,
+}
+
+/// By how far members were.
+type Made = HashMap<Positions, Told>;
+
+/// Events of a turn that one member does not get, rising.
+type Skipped = SmallVec<[usize; 2]>;
+
+/// Delivers a room's queued events to its recoverable members.
+pub(super) fn deliver(fanout: &mut Fanout<'_>, id: RoomId) {
+    let turn = fanout.rooms.take_spoken(id);
+    // Every join and leave gets here, so a thousand of them in one turn must not iterate the room a thousand times.
+    if turn.is_empty() {
+        return;
+    }
+    let Fanout { env, clients, rooms, outgoing, tally } = fanout;
+    let Some(room) = rooms.get(id) else { return };
+    let exclusions = exclusions(Members::new(clients, rooms), room, &turn);
+    let positions = room.marked().any(|(_, positions)| positions).then_some(*env);
+    let said: Vec<Said<'_>> = turn.iter().map(|spoken| Said::new(&room.key, spoken, positions)).collect();
+    let queue_bytes = env.queue_bytes();
+    let volatile = and_volatile(&[], &turn);
+    let bytes = turn.iter().map(|spoken| spoken.payload.len()).sum();
+    // Keyed by encoding, and by whether the member's queue is full.
+    let (namespace, mut made) = (room.key.namespace(), HashMap::<_, Made>::new());
+    for (key, positions) in room.marked() {
+        let Some(connection) = clients.get_mut(key) else { continue };
+        let form = Form { parser: connection.parser(), positions };
+        let is_full = !volatile.is_empty() && connection.is_full(bytes, queue_bytes);
+        let socket = connection.socket_mut(namespace);
+        let Some(session) = socket.and_then(|socket| socket.recovery.as_deref_mut()) else { continue };
+        let skipped = exclusions.get(&key).map_or(&[][..], SmallVec::as_slice);
+        if let Phase::Returning(back) = &mut session.phase {
+            given(&said, skipped).for_each(|said| back.hold(id, said.spoken));
+            continue;
+        }
+        let (frames, without) = if skipped.is_empty() {
+            let missed = if is_full { &volatile[..] } else { &[] };
+            (frames_for(session, given(&said, missed), form, made.entry((form, is_full)).or_default()), missed.len())
+        } else {
+            let without = if is_full { and_volatile(skipped, &turn) } else { skipped.into() };
+            (put_together(given(&said, &without), form, &mut session.positions), without.len())
+        };
+        tally.missed += (without - skipped.len()) as u64;
+        if frames.is_empty() {
+            continue;
+        }
+        tally.deliveries += (said.len() - without) as u64;
+        if let Some(wire) = connection.direct() {
+            let next = wire.write_shared(&frames, queue_bytes, tally);
+            clients.after_write(key, next, outgoing);
+            continue;
+        }
+        if let Err(error) = connection.send_frames(&frames) {
+            tracing::warn!(%error, "left out messages that their member could not have read");
+        }
+        if connection.polls_too_slowly(queue_bytes) {
+            clients.mark_broken(key, CloseReason::SlowConsumer);
+        }
+        clients.mark_dirty(key);
+    }
+}
+
+/// The events of a turn that each recoverable member is excluded from.
+fn exclusions(members: Members<'_>, room: &Room, turn: &[Spoken]) -> HashMap<ConnKey, Skipped> {
+    let mut exclusions: HashMap<ConnKey, Skipped> = HashMap::new();
+    for (at, spoken) in turn.iter().enumerate() {
+        let mut skip = |key: &ConnKey| {
+            if room.is_marked(key) {
+                let skipped = exclusions.entry(*key).or_default();
+                if skipped.last() != Some(&at) {
+                    skipped.push(at);
+                }
+            }
+        };
+        spoken.except.iter().for_each(|name| members.for_each_named(room.key.namespace(), name, &mut skip));
+    }
+    exclusions
+}
+
+impl Said<'_> {
+    /// With a notice if somebody asked for `positions`.
+    fn new<'a>(room: &RoomKey, spoken: &'a Spoken, positions: Option<&Env>) -> Said<'a> {
+        let at = spoken.at.map(|at| (place(room, at.lineage), at.n));
+        let positions = positions.filter(|_| spoken.at.is_some() || spoken.volatile);
+        let notice = positions.and_then(|env| OpenEvent::of(&epochs::position_notice(env, room, spoken.at)));
+        Said { spoken, at, event: OpenEvent::of(&spoken.payload), notice }
+    }
+}
+
+/// What a member whose queue is full does not get.
+fn and_volatile(skipped: &[usize], turn: &[Spoken]) -> Skipped {
+    (0..turn.len()).filter(|at| turn[*at].volatile || skipped.binary_search(at).is_ok()).collect()
+}
+
+fn given<'a>(said: &'a [Said<'a>], skipped: &'a [usize]) -> impl Iterator<Item = &'a Said<'a>> {
+    said.iter().enumerate().filter(|(at, _)| skipped.binary_search(at).is_err()).map(|(_, said)| said)
+}
+
+/// What a member gets of a turn, as all do for whom it is `made`; it is as far as that from then on.
+fn frames_for<'a>(
+    session: &mut Session,
+    said: impl Iterator<Item = &'a Said<'a>>,
+    form: Form,
+    made: &mut Made,
+) -> Bytes {
+    if let Some(told) = made.get(&session.positions) {
+        session.positions.go_to(&told.upto);
+        return told.frames.clone();
+    }
+    let before = session.positions.clone();
+    let frames = put_together(said, form, &mut session.positions);
+    made.insert(before, Told { upto: session.positions.clone(), frames: frames.clone() });
+    frames
+}
+
+fn put_together<'a>(said: impl Iterator<Item = &'a Said<'a>>, form: Form, positions: &mut Positions) -> Bytes {
+    let mut frames = Vec::new();
+    for Said { spoken, at, event, notice } in said {
+        // It says how far the client was before: it may be all that arrives.
+        let notice = notice.as_ref().filter(|_| form.positions).map(|notice| notice.with(&positions.to_token()));
+        if let Some((place, n)) = *at {
+            positions.advance(place, n);
+        }
+        let event = event.as_ref().map_or_else(|| spoken.payload.clone(), |event| event.with(&positions.to_token()));
+        let one = notice.map_or(event.clone(), |notice| [notice, event].concat().into());
+        match form.parser {
+            Parser::Json => frames.extend_from_slice(&one),
+            Parser::MsgPack | Parser::Old => match transcode(&one, form.parser) {
+                Ok(one) => frames.extend_from_slice(&one),
+                Err(error) => tracing::warn!(%error, "left out a message that its members could not have read"),
+            },
+        }
+    }
+    frames.into()
+}

@@ -1,0 +1,57 @@
+//! Reads of a room's history and presence list, from request to reply.
+//!
+//! [`Reader`] admits a request and sends it to the room's slot, which serves it from memory, the store or the owner.
+//! [`complete`] turns the slot's reply into the outcome. A presence list needs no conversion. The socket need not be a
+//! member of the room; for history that comes with a join, see `join`.
+
+use mesh::{
+    room::RoomKey,
+    slot::{History, Want},
+    wire::message::Refusal,
+};
+
+use super::{
+    clients::Asker,
+    env::Env,
+    epochs,
+    outgoing::Outgoing,
+    pending::{HISTORY_WEIGHT, PendingRequests, Question},
+    slots::SlotDriver,
+};
+use crate::shard::handler::{Outcome, Refused};
+
+/// A view for starting reads.
+pub(crate) struct Reader<'a> {
+    pub(super) env: &'a Env,
+    pub(super) pending: &'a mut PendingRequests,
+    pub(super) slots: &'a mut SlotDriver,
+    pub(super) outgoing: &'a mut Outgoing,
+}
+
+impl Reader<'_> {
+    /// Starts a history read and returns the token of the request.
+    pub(crate) fn history(&mut self, asker: &Asker, room: &RoomKey, want: Want) -> u64 {
+        if let Err(why) = self.pending.admit(asker.key, HISTORY_WEIGHT) {
+            return self.pending.insert_ready(asker, Err(why));
+        }
+        let want = epochs::internal_range(self.env, room, want);
+        let ask = self.pending.insert(asker, Question::History(room.clone()));
+        self.slots.read_history(room, want, ask, self.outgoing);
+        ask.token
+    }
+
+    /// Starts a read of the presence list and returns the token of the request.
+    pub(crate) fn presence(&mut self, asker: &Asker, room: &RoomKey) -> u64 {
+        if let Err(why) = self.pending.admit(asker.key, HISTORY_WEIGHT) {
+            return self.pending.insert_ready(asker, Err(why));
+        }
+        let ask = self.pending.insert(asker, Question::Presence);
+        self.slots.read_presence(room, ask, self.outgoing);
+        ask.token
+    }
+}
+
+/// Turns the slot's reply to a history read into the outcome for the reader.
+pub(super) fn complete(env: &Env, room: &RoomKey, result: Result<History, Refusal>) -> Result<Outcome, Refused> {
+    Ok(Outcome::History(epochs::public_history(env, room, result?)))
+}

@@ -1,0 +1,294 @@
+//! A join, from request to reply, and a leave.
+//!
+//! 1. [`Gateway::join`] admits the request and sends it to the room's slot. The join of a recoverable socket first
+//!    waits until its session record lists the room.
+//! 2. The slot subscribes this shard to the room, and replies with the requested history and the room's position.
+//! 3. [`Gateway::complete_join`] makes the socket a member, replies to the requester and replays the history.
+//!
+//! Invariants:
+//! - A socket becomes a member exactly when the slot's reply is handled. Earlier frames are history, later ones live.
+//! - A socket that left in the meantime gets its reply, but does not become a member.
+//! - The shard stays subscribed to a room while the room has a member, a listener or a pending join.
+
+use std::{sync::Arc, time::Instant};
+
+use mesh::{
+    room::RoomKey,
+    slot::{Ask, History, Stamp, Want},
+    wire::message::{Frame, Refusal},
+};
+
+use super::{
+    Gateway,
+    clients::Asker,
+    epochs,
+    members::EVERYONE,
+    pending::{Entry, HISTORY_WEIGHT, JoinQuestion, Question, Speaker},
+    presence,
+    unicast::Unicast,
+};
+use crate::{
+    metrics::{Replay, Webhook},
+    shard::{
+        connection::Connection,
+        handler::{Code, Identity, Joined, Outcome, Refused, Shows, Then},
+        listeners::Ear,
+        recovery::Fence,
+        room::{Form, RoomId},
+    },
+    util::clock,
+};
+
+impl Gateway {
+    /// Starts a join and returns the token of the request.
+    pub(crate) fn join(&mut self, asker: &Asker, room: &RoomKey, entry: Entry, now: Instant) -> u64 {
+        let Entry { want, replay, manner } = entry;
+        let history = !matches!(want, Want::Nothing | Want::Settled);
+        let entry = Entry { want: epochs::internal_range(&self.env, room, want), ..entry };
+        let weight = if history || manner.present { HISTORY_WEIGHT } else { 1 };
+        if room.room() != EVERYONE
+            && let Err(why) = self.pending.admit(asker.key, weight).and_then(|()| self.check_room_limit(asker, room))
+        {
+            return self.pending.insert_ready(asker, Err(why));
+        }
+        let id = self.rooms.find_or_create(room);
+        let ask = self.register_join(asker, JoinQuestion { room: id, history, replay, manner, cancelled: false });
+        match self.clients.socket_mut(asker) {
+            Some(socket) => socket.joining.push((id, ask.token)),
+            None => self.cancel_join(ask.token),
+        }
+        if !self.records().defer_join(asker, id, room, entry, ask, now) {
+            self.send_join(asker, room, entry, ask, now);
+        }
+        ask.token
+    }
+
+    fn check_room_limit(&self, asker: &Asker, room: &RoomKey) -> Result<(), Refused> {
+        let limit = self.env.settings.config.limits.rooms_per_socket;
+        let Some(socket) = self.clients.socket(asker) else { return Ok(()) };
+        let is_member = self.rooms.find(room).is_some_and(|id| socket.rooms.contains(&id));
+        // The namespace's room and the user's room do not count.
+        let implicit = 1 + usize::from(socket.identity.as_deref().and_then(Identity::room).is_some());
+        if !is_member && socket.rooms.len() + socket.joining.len() >= limit + implicit {
+            return Err(Refused::new(Code::LimitReached, format!("a socket may be in {limit} rooms")));
+        }
+        Ok(())
+    }
+
+    /// Adds a pending join, which keeps its room alive until the reply.
+    pub(super) fn register_join(&mut self, asker: &Asker, join: JoinQuestion) -> Ask {
+        if let Some(room) = self.rooms.get_mut(join.room) {
+            room.joining += 1;
+        }
+        self.pending.insert(asker, Question::Join(join))
+    }
+
+    /// Sends a registered join to the room's slot.
+    pub(super) fn send_join(&mut self, asker: &Asker, room: &RoomKey, entry: Entry, ask: Ask, now: Instant) {
+        let member = entry.manner.present.then(|| presence::describe(&self.clients, asker));
+        self.slots.subscribe(room, entry.want, member, ask, &mut self.outgoing, now);
+    }
+
+    /// Handles the slot's reply to the join `token`.
+    pub(super) fn complete_join(
+        &mut self,
+        asker: Asker,
+        then: Then,
+        token: u64,
+        join: JoinQuestion,
+        result: Result<History, Refusal>,
+    ) {
+        let JoinQuestion { room: id, manner, cancelled, .. } = join;
+        // If the socket is a member already, frames that preceded the reply must reach it before the reply.
+        self.fanout().deliver_member(id, asker.key);
+        if let Some(room) = self.rooms.get_mut(id) {
+            room.joining = room.joining.saturating_sub(1);
+        }
+        if let Some(socket) = self.clients.socket_mut(&asker) {
+            socket.joining.retain(|(_, pending)| *pending != token);
+        }
+        match result {
+            Ok(history) => {
+                if !cancelled {
+                    self.add_member(&asker, id, manner.positions);
+                    let fence = Fence { lineage: history.lineage, n: history.head };
+                    self.records().record_join(&asker, id, Some(fence), clock::now());
+                    if manner.present {
+                        self.presence().subscribe(&asker, id);
+                    }
+                }
+                self.reply_joined(&asker, then, join, history);
+            }
+            Err(why) => self.fail_join(asker, then, join, why),
+        }
+        self.release_room(id, clock::now());
+    }
+
+    fn add_member(&mut self, asker: &Asker, id: RoomId, positions: bool) {
+        let Some(parser) = self.clients.get(asker.key).map(Connection::parser) else { return };
+        let (Some(socket), Some(room)) = (self.clients.socket_mut(asker), self.rooms.get_mut(id)) else { return };
+        if !socket.rooms.contains(&id) {
+            socket.rooms.push(id);
+        }
+        let is_new = if socket.recovery.is_some() {
+            room.insert_marked(asker.key, positions)
+        } else {
+            room.insert(asker.key, Form { parser, positions })
+        };
+        if is_new && !room.is_namespace() {
+            self.tally.memberships += 1;
+            self.webhooks.membership(Webhook::Joined, &room.key, &asker.socket);
+        }
+    }
+
+    /// Replies to the requester, then sends the history as events if the join requested a replay.
+    fn reply_joined(&mut self, asker: &Asker, then: Then, join: JoinQuestion, mut history: History) {
+        let Some(room) = self.rooms.get(join.room).map(|room| room.key.clone()) else { return };
+        let frames = if join.replay && !join.cancelled { history.frames.clone() } else { Vec::new() };
+        let shows = match join {
+            JoinQuestion { replay: true, .. } => Shows::Replay(frames.len()),
+            JoinQuestion { history: true, .. } => Shows::History,
+            JoinQuestion { .. } => Shows::Nothing,
+        };
+        // Session recovery has its own metric, and compares lineages rather than public epochs.
+        if !matches!(then, Then::Return) {
+            if join.history {
+                self.env.context.metrics.history_replays.of(Replay::of(&history)).inc();
+            }
+            history = epochs::public_history(&self.env, &room, history);
+        }
+        self.resolve(asker.clone(), then, Ok(Outcome::Joined(Joined { room: room.clone(), history, shows })));
+        replay(&mut self.unicast(), asker, &room, &frames, join.manner.positions);
+    }
+
+    fn fail_join(&mut self, asker: Asker, then: Then, join: JoinQuestion, why: Refusal) {
+        let JoinQuestion { room: id, manner, cancelled, .. } = join;
+        if manner.present && !cancelled {
+            let joining = self.clients.socket(&asker).map_or(&[][..], |socket| &socket.joining);
+            let has_other_join =
+                joining.iter().any(|(room, token)| *room == id && self.pending.joins_with_presence(*token));
+            if !has_other_join && !self.presence().is_subscribed(id, asker.key) {
+                self.presence().withdraw(id, asker.socket.clone());
+            }
+        }
+        self.records().record_join(&asker, id, None, clock::now());
+        // The join of the namespace's or the user's room has no requester that could retry it, so it is retried here.
+        if matches!(then, Then::Nothing)
+            && !cancelled
+            && let Some(room) = self.rooms.get(id).map(|room| room.key.clone())
+        {
+            if room.room() == EVERYONE {
+                self.join(&asker, &RoomKey::new(&asker.namespace, EVERYONE), Entry::PLAIN, clock::now());
+                return;
+            }
+            if self.clients.identity(&asker).and_then(Identity::room).is_some_and(|own| own == room.room()) {
+                return self.join_user_room(&asker, clock::now());
+            }
+        }
+        self.resolve(asker, then, Err(why.into()));
+    }
+
+    /// Joins the room through which messages to the socket's user reach it.
+    pub(super) fn join_user_room(&mut self, asker: &Asker, now: Instant) {
+        let Some(room) = self.clients.identity(asker).and_then(Identity::room) else { return };
+        match self.env.context.names.room(&room) {
+            Ok(()) => {
+                self.join(asker, &RoomKey::new(&asker.namespace, &room), Entry::PLAIN, now);
+            }
+            // The user's name is not a valid room name, so the user has no room.
+            Err(why) => tracing::debug!(%why, "a user without a room"),
+        }
+    }
+
+    /// Removes a socket from a room, and cancels its pending joins of that room.
+    pub(crate) fn leave(&mut self, asker: &Asker, room: &str, now: Instant) {
+        let Some(id) = self.rooms.find(&RoomKey::new(&asker.namespace, room)) else { return };
+        let Some(socket) = self.clients.socket_mut(asker) else { return };
+        let joining: Vec<u64> =
+            socket.joining.iter().filter(|(room, _)| *room == id).map(|(_, token)| *token).collect();
+        let member = socket.rooms.iter().position(|room| *room == id).map(|at| socket.rooms.swap_remove(at));
+        joining.into_iter().for_each(|token| self.cancel_join(token));
+        self.records().record_leave(asker, id, now);
+        if member.is_some() {
+            self.remove_member(asker, id, now);
+        }
+    }
+
+    /// Keeps the reply to a pending join from making its socket a member.
+    pub(super) fn cancel_join(&mut self, token: u64) {
+        if let Some((room, socket)) = self.pending.cancel_join(token) {
+            self.presence().withdraw(room, socket);
+        }
+    }
+
+    /// Removes a member from a room, after delivering the room's earlier frames to it.
+    pub(super) fn remove_member(&mut self, asker: &Asker, id: RoomId, now: Instant) {
+        self.fanout().deliver_member(id, asker.key);
+        self.presence().unsubscribe(asker, id);
+        let Some(room) = self.rooms.get_mut(id) else { return };
+        if room.remove(&asker.key) && !room.is_namespace() {
+            self.tally.memberships -= 1;
+            self.webhooks.membership(Webhook::Left, &room.key, &asker.socket);
+        }
+        self.release_room(id, now);
+    }
+
+    /// Unsubscribes this shard from a room that has no member, listener or pending join.
+    fn release_room(&mut self, id: RoomId, now: Instant) {
+        if let Some(room) = self.rooms.get(id).filter(|room| room.is_empty() && room.joining == 0) {
+            self.slots.unsubscribe(&room.key, &mut self.outgoing, now);
+            self.rooms.remove_if_unused(id);
+        }
+    }
+
+    /// Subscribes this shard to a room for a listener, without adding a member. Returns the token of the request.
+    pub(crate) fn join_as_listener(&mut self, room: &RoomKey, now: Instant) -> u64 {
+        self.join(&Speaker::Program.asker(), room, Entry::PLAIN, now)
+    }
+
+    /// Adds a listener. Must be called from the reply to `join_as_listener`, while that still keeps the room alive.
+    pub(crate) fn add_listener(&mut self, room: &RoomKey, ear: Ear) {
+        let id = self.rooms.find_or_create(room);
+        if let Some(room) = self.rooms.get_mut(id) {
+            room.ears.push(ear);
+        }
+    }
+
+    /// Removes the listeners of a room whose receivers were closed.
+    pub(crate) fn remove_closed_listeners(&mut self, room: &RoomKey, now: Instant) {
+        let Some(id) = self.rooms.find(room) else { return };
+        if let Some(room) = self.rooms.get_mut(id) {
+            room.ears.retain(|ear| !ear.is_closed());
+        }
+        self.release_room(id, now);
+    }
+}
+
+/// Sends history to a socket as the original events, each preceded by its position if `positions` is set.
+fn replay(unicast: &mut Unicast<'_>, asker: &Asker, room: &RoomKey, frames: &[Arc<Frame>], positions: bool) {
+    if frames.is_empty() || unicast.clients.socket(asker).is_none() {
+        return;
+    }
+    let Some(connection) = unicast.clients.get_mut(asker.key) else { return };
+    for frame in frames {
+        let at = Some(Stamp { lineage: frame.lineage, n: frame.n });
+        let notice = positions.then(|| epochs::position_notice(unicast.env, room, at));
+        for payload in notice.iter().chain([&frame.payload]) {
+            if let Err(error) = connection.give(&asker.namespace, payload) {
+                tracing::warn!(%error, "left out a message of a history that cannot be read");
+            }
+        }
+    }
+    unicast.tally.deliveries += frames.len() as u64;
+    unicast.clients.mark_dirty(asker.key);
+}
+
+impl Replay {
+    fn of(history: &History) -> Replay {
+        match history.recovered {
+            Some(true) => Replay::Recovered,
+            Some(false) => Replay::Incomplete,
+            None => Replay::Newest,
+        }
+    }
+}

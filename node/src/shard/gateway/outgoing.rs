@@ -1,0 +1,135 @@
+//! The output of a turn for other shards, other nodes, the Redis bridge and the shard's own driver.
+//!
+//! Invariant: each destination receives its items in the order in which they were queued, as one batch per turn.
+
+use std::rc::Rc;
+
+use bytes::Bytes;
+use mesh::{NodeId, SendError};
+use protocol::sid::Sid;
+
+use super::{calls::Awaited, commands::Carry, env::Env};
+use crate::{
+    metrics::{BridgeDrop, DropReason},
+    shard::{
+        commands::Order,
+        counters::Tally,
+        export::{Outward, queue_bytes_max},
+        forwarded::Forwarded,
+        message::Message,
+        ws_writer::Line,
+    },
+    util::{conn_key::ConnKey, log_limit::warn_limited},
+};
+
+/// What the shard's driver has to start after a turn.
+#[derive(Debug)]
+pub(crate) enum Task {
+    /// Run a future of the program, and call what comes of it.
+    Await(Awaited),
+    /// Call `handle_writable` when the socket takes bytes again.
+    AwaitWritable(ConnKey, Rc<Line>),
+    /// Carry out an order.
+    Carry(Carry),
+    /// Have another node send sockets away; nobody waits for it.
+    Evict { node: NodeId, order: Order },
+    /// Ask a peer; the answer is for `handle_fetched`.
+    Fetch { read: u64, from: NodeId, request: Bytes },
+    /// Have the node of this session, whose WebSocket this node carries, send its client away.
+    SendAway(Sid),
+    /// Serve a client whose request came to another node.
+    Serve(Forwarded),
+    /// Read frames from this WebSocket until it ends.
+    ReadWebSocket { key: ConnKey, line: Rc<Line>, rest: Bytes },
+}
+
+/// Output that waits for the end of the turn.
+pub(super) struct Outgoing {
+    /// Indexed by shard number.
+    shards: Vec<Vec<Message>>,
+    /// Frames for peers, each with its lane.
+    frames: Vec<(NodeId, u8, Bytes)>,
+    /// Frames for peers that are dropped if their lane is full.
+    best_effort: Vec<(NodeId, u8, Bytes)>,
+    bridge: Vec<Outward>,
+    tasks: Vec<Task>,
+}
+
+impl Outgoing {
+    pub(super) fn new(env: &Env) -> Outgoing {
+        let shards = env.context.shards.iter().map(|_| Vec::new()).collect();
+        Outgoing { shards, frames: Vec::new(), best_effort: Vec::new(), bridge: Vec::new(), tasks: Vec::new() }
+    }
+
+    /// Queues a message for a shard, which may be this one. A shard number that does not exist is ignored.
+    pub(super) fn send_to_shard(&mut self, shard: u8, message: Message) {
+        if let Some(batch) = self.shards.get_mut(usize::from(shard)) {
+            batch.push(message);
+        }
+    }
+
+    /// Queues a message for every shard other than `except`.
+    pub(super) fn send_to_shards(&mut self, except: Option<u8>, message: impl Fn() -> Message) {
+        let batches = self.shards.iter_mut().enumerate().filter(|(shard, _)| Some(*shard) != except.map(usize::from));
+        batches.for_each(|(_, batch)| batch.push(message()));
+    }
+
+    pub(super) fn send_to_peer(&mut self, node: NodeId, lane: u8, frame: Bytes) {
+        self.frames.push((node, lane, frame));
+    }
+
+    pub(super) fn send_best_effort(&mut self, node: NodeId, lane: u8, frame: Bytes) {
+        self.best_effort.push((node, lane, frame));
+    }
+
+    pub(super) fn send_to_bridge(&mut self, message: Outward) {
+        self.bridge.push(message);
+    }
+
+    pub(super) fn spawn(&mut self, task: Task) {
+        self.tasks.push(task);
+    }
+
+    pub(super) fn take_tasks(&mut self) -> Vec<Task> {
+        std::mem::take(&mut self.tasks)
+    }
+
+    /// Sends all batches. Returns the peer, lane and error of each frame that the mesh refused.
+    pub(super) fn flush(&mut self, env: &Env, tally: &mut Tally) -> Vec<(NodeId, u8, SendError)> {
+        for (shard, batch) in self.shards.iter_mut().enumerate() {
+            if !batch.is_empty() {
+                env.context.shards[shard].send_all(batch.drain(..));
+            }
+        }
+        self.flush_bridge(env);
+        let Some(mesh) = &env.context.mesh else {
+            self.best_effort.clear();
+            self.frames.clear();
+            return Vec::new();
+        };
+        if !self.best_effort.is_empty() {
+            tally.unreached += mesh.send_spare(std::mem::take(&mut self.best_effort)) as u64;
+        }
+        if self.frames.is_empty() {
+            return Vec::new();
+        }
+        let lanes: Vec<(NodeId, u8)> = self.frames.iter().map(|(node, lane, _)| (*node, *lane)).collect();
+        let Err(refused) = mesh.send_batch(std::mem::take(&mut self.frames)) else { return Vec::new() };
+        tally.dropped.extend(std::iter::repeat_n(DropReason::Mesh, refused.failures.len()));
+        let failures = refused.failures.into_iter();
+        failures.filter_map(|(at, error)| lanes.get(at).map(|(node, lane)| (*node, *lane, error))).collect()
+    }
+
+    fn flush_bridge(&mut self, env: &Env) {
+        let (Some(bridge), false) = (&env.context.outward, self.bridge.is_empty()) else { return };
+        if bridge.is_full() && bridge.bytes() > queue_bytes_max(env.settings.session.max_payload) {
+            warn_limited!(
+                messages = self.bridge.len(),
+                "the Redis bridge cannot keep up; dropping messages (its queue grows with socketio.max_payload)"
+            );
+            env.context.metrics.bridge_dropped.of(BridgeDrop::Queue).inc_by(self.bridge.len() as u64);
+            self.bridge.clear();
+        }
+        bridge.send_all(self.bridge.drain(..));
+    }
+}

@@ -1,0 +1,173 @@
+//! Chooses the connections to close when the node drains, has more than its share, or is short of memory.
+//!
+//! Invariants:
+//! - Shedding closes the transport and never sends a Socket.IO DISCONNECT, after which stock clients do not reconnect.
+//! - The connections that have been idle longest go first. Those that wait for a reply go last. None is shed twice.
+//! - WebSockets that this node forwards count as connections. The session's node closes them, behind its last output.
+//! - Memory is relieved in small steps, so that no more connections are closed than necessary.
+
+use std::{
+    cmp::Reverse,
+    time::{Duration, Instant},
+};
+
+use protocol::{engine::session::CloseReason, sid::Sid};
+use slab::Slab;
+
+use super::{
+    clients::Clients,
+    env::Env,
+    outgoing::{Outgoing, Task},
+    pending::PendingRequests,
+};
+use crate::util::{conn_key::ConnKey, pressure::Level};
+
+/// How often something is given up while memory is short.
+const RELIEVE_EVERY: Duration = Duration::from_millis(500);
+
+/// The share of those concerned that is given up at once.
+const RELIEF_SHARE: usize = 8;
+
+/// Who is behind by less frees too little to be given up for it.
+const BEHIND_MIN: usize = 16 * 1024;
+
+/// What became of an order to tell some to leave.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) struct Shed {
+    /// So many were told.
+    pub(crate) told: usize,
+    /// So many can still be told, about.
+    pub(crate) left: usize,
+}
+
+/// The state of load shedding and memory relief.
+#[derive(Debug, Default)]
+pub(crate) struct Overload {
+    /// The connections to shed, the next one last.
+    queue: Vec<ConnKey>,
+    forwarded: Slab<ForwardedWebSocket>,
+    /// When connections were last closed to free memory.
+    relieved_at: Option<Instant>,
+}
+
+/// A WebSocket whose session is on another node.
+#[derive(Debug)]
+struct ForwardedWebSocket {
+    sid: Sid,
+    is_shed: bool,
+}
+
+/// The progress of one request to shed connections.
+pub(super) struct ShedRound {
+    wanted: usize,
+    shed: usize,
+    /// Connections that were skipped because they wait for a reply or have queued input.
+    busy: Vec<ConnKey>,
+}
+
+impl Overload {
+    /// Starts shedding `count` connections, or fewer if the others are busy. `usize::MAX` includes the busy ones.
+    pub(super) fn begin_shedding(&mut self, count: usize, clients: &Clients) -> ShedRound {
+        if self.queue.is_empty() {
+            let mut candidates: Vec<(ConnKey, u32)> = not_shed(clients).collect();
+            candidates.sort_by_key(|(_, last_input)| Reverse(*last_input));
+            self.queue = candidates.into_iter().map(|(key, _)| key).collect();
+        }
+        ShedRound { wanted: count, shed: 0, busy: Vec::new() }
+    }
+
+    /// Marks the next connection as shed and returns it. The caller has to close it.
+    pub(super) fn next_to_shed(
+        &mut self,
+        round: &mut ShedRound,
+        clients: &mut Clients,
+        pending: &PendingRequests,
+    ) -> Option<ConnKey> {
+        while round.shed < round.wanted {
+            let key = self.queue.pop()?;
+            let Some(connection) = clients.get_mut(key).filter(|connection| !connection.told) else { continue };
+            if round.wanted < usize::MAX && (pending.is_waiting(key) || connection.conduct.has_backlog()) {
+                round.busy.push(key);
+                continue;
+            }
+            connection.told = true;
+            round.shed += 1;
+            return Some(key);
+        }
+        None
+    }
+
+    /// Ends a round. During a drain, forwarded WebSockets make up for missing connections.
+    pub(super) fn end_shedding(
+        &mut self,
+        mut round: ShedRound,
+        reason: CloseReason,
+        clients: &Clients,
+        outgoing: &mut Outgoing,
+    ) -> Shed {
+        // Busy connections are tried again after all others.
+        self.queue.splice(0..0, round.busy.into_iter().rev());
+        if reason == CloseReason::Draining {
+            let open = self.forwarded.iter_mut().filter(|(_, websocket)| !websocket.is_shed);
+            for (_, websocket) in open.take(round.wanted - round.shed) {
+                websocket.is_shed = true;
+                round.shed += 1;
+                outgoing.spawn(Task::SendAway(websocket.sid));
+            }
+        }
+        let forwarded = self.forwarded.iter().filter(|(_, websocket)| !websocket.is_shed).count();
+        let unqueued = if self.queue.is_empty() { not_shed(clients).count() } else { 0 };
+        Shed { told: round.shed, left: self.queue.len() + unqueued + forwarded }
+    }
+
+    /// Registers a WebSocket that this node forwards to its session's node. Returns the id for `remove_forwarded`.
+    pub(crate) fn add_forwarded(&mut self, sid: Sid) -> usize {
+        self.forwarded.insert(ForwardedWebSocket { sid, is_shed: false })
+    }
+
+    pub(crate) fn remove_forwarded(&mut self, id: usize) {
+        self.forwarded.try_remove(id);
+    }
+
+    /// Returns the connections to close at the current memory pressure: a share of the polling ones, idlest first, and at
+    /// higher pressure a share of the lagging ones, furthest behind first.
+    pub(super) fn relieve_memory(&mut self, env: &Env, clients: &Clients, now: Instant) -> Vec<(ConnKey, CloseReason)> {
+        let level = env.context.pressure.level();
+        if level < Level::Polling
+            || self.relieved_at.is_some_and(|at| now.saturating_duration_since(at) < RELIEVE_EVERY)
+        {
+            return Vec::new();
+        }
+        self.relieved_at = Some(now);
+        let (mut polling, mut lagging) = (Vec::new(), Vec::new());
+        for (key, connection) in clients.iter() {
+            match &connection.wire {
+                _ if connection.polls() => polling.push((connection.heard, key)),
+                Some(wire) if wire.behind() >= BEHIND_MIN => lagging.push((Reverse(wire.behind()), key)),
+                Some(_) | None => {}
+            }
+        }
+        let mut closing: Vec<_> = first_share(polling).map(|key| (key, CloseReason::Overloaded)).collect();
+        if level >= Level::Laggards {
+            closing.extend(first_share(lagging).map(|key| (key, CloseReason::SlowConsumer)));
+        }
+        closing
+    }
+}
+
+/// The connections that have not been shed, each with the time of its last input.
+fn not_shed(clients: &Clients) -> impl Iterator<Item = (ConnKey, u32)> {
+    clients.iter().filter(|(_, connection)| !connection.told).map(|(key, connection)| (key, connection.heard))
+}
+
+/// The share of the candidates with the lowest rank.
+fn first_share<T: Ord>(mut candidates: Vec<(T, ConnKey)>) -> impl Iterator<Item = ConnKey> {
+    let share = candidates.len().div_ceil(RELIEF_SHARE);
+    if share > 0 {
+        candidates.select_nth_unstable_by(share - 1, |(a, _), (b, _)| a.cmp(b));
+    }
+    candidates.into_iter().take(share).map(|(_, key)| key)
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,341 @@
+//! The requests of this shard that have no reply yet: publishes, joins, reads and commands.
+//!
+//! Invariants:
+//! - Each request has a token, and `take` hands it out once, so it gets exactly one reply.
+//! - A request whose outcome is known at once also waits for the turn. Its caller can therefore still choose where the
+//!   reply goes.
+//! - The total weight of one connection's requests is bounded, whether its client or the handler made them.
+
+use std::time::Instant;
+
+use bytestring::ByteString;
+use mesh::{
+    room::RoomKey,
+    slot::{Ask, Stamp, Want},
+    wire::message::Refusal,
+};
+use slab::Slab;
+
+use super::{clients::Asker, overlap::is_digest, webhooks::PublishedMessage};
+use crate::{
+    metrics::Source,
+    shard::{
+        export::Outward,
+        handler::{Code, Refused, Then},
+        room::{Manner, RoomId},
+    },
+    util::conn_key::{ConnKey, OwnMap},
+};
+
+/// The total weight of one connection's pending requests; a request beyond it is refused.
+const OPEN_MAX: usize = 4_096;
+/// The weight of a request whose reply holds history or a member list: 32 may be pending.
+pub(super) const HISTORY_WEIGHT: usize = 128;
+/// The weight of a command that all nodes execute and whose reply is a count: 256 may be pending.
+const REACH_WEIGHT: usize = 16;
+/// Joins and reads wait above this weight of open requests. The other half is left for the publishes behind them.
+const READS_WEIGHT_MAX: usize = OPEN_MAX / 2 - HISTORY_WEIGHT;
+
+/// The result of a successful request that has no position in a room's history.
+pub(super) const NO_POSITION: Stamp = Stamp { lineage: 0, n: 0 };
+
+/// A request that has no reply yet.
+pub(super) struct Pending {
+    pub(super) asker: Asker,
+    /// Where the reply goes.
+    pub(super) then: Then,
+    pub(super) question: Question,
+}
+
+/// The kind of a request, with the state that its reply needs.
+pub(super) enum Question {
+    Publish(PendingPublish),
+    Join(JoinQuestion),
+    History(RoomKey),
+    Presence,
+    /// A command that lists sockets or rooms.
+    Sockets,
+    /// A command that counts, moves or disconnects sockets.
+    Reach,
+    /// Completes when `left` more parts have, with the first refusal among them.
+    Union {
+        left: usize,
+        refused: Option<Refused>,
+    },
+    /// An operation on the record of a recoverable session.
+    Recovery(Step),
+    /// A request that needs no reply from a slot.
+    Decided,
+}
+
+/// A publish that its slot has not committed yet.
+pub(super) struct PendingPublish {
+    pub(super) room: RoomKey,
+    pub(super) started: Instant,
+    /// The copy for the Redis bridge, sent if the publish succeeds.
+    pub(super) outward: Option<Box<Outward>>,
+    /// The copy for the webhook, sent if the message gets an offset.
+    pub(super) webhook: Option<Box<PublishedMessage>>,
+}
+
+/// A join that its slot has not replied to yet.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct JoinQuestion {
+    pub(super) room: RoomId,
+    /// The join requested history.
+    pub(super) history: bool,
+    /// The history is sent as events instead of in the reply.
+    pub(super) replay: bool,
+    pub(super) manner: Manner,
+    /// The socket left the room or disconnected before the reply, and must not become a member.
+    pub(super) cancelled: bool,
+}
+
+/// The parameters of a join.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Entry {
+    pub(crate) want: Want,
+    /// The history is sent as events instead of in the reply.
+    pub(crate) replay: bool,
+    pub(crate) manner: Manner,
+}
+
+impl Entry {
+    /// A join that the server initiates, without history or presence.
+    pub(super) const PLAIN: Entry =
+        Entry { want: Want::Nothing, replay: false, manner: Manner { present: false, asked: false, positions: false } };
+}
+
+/// An operation on the record of a recoverable session.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Step {
+    /// Writes the record.
+    Write,
+    /// Writes the last record of a socket that has disconnected.
+    End,
+    /// Claims the session for a reconnecting client.
+    Claim,
+    /// Reads the record and the claims on it.
+    Read,
+}
+
+impl Question {
+    pub(super) fn weight(&self) -> usize {
+        match self {
+            Question::Publish(_) => 1,
+            Question::Join(
+                JoinQuestion { history: true, .. } | JoinQuestion { manner: Manner { present: true, .. }, .. },
+            ) => HISTORY_WEIGHT,
+            Question::Join(JoinQuestion { .. }) => 1,
+            Question::History(_) | Question::Presence | Question::Sockets => HISTORY_WEIGHT,
+            Question::Reach => REACH_WEIGHT,
+            Question::Union { .. } | Question::Recovery(_) | Question::Decided => 0,
+        }
+    }
+}
+
+/// A sender that has no socket. The pending requests of each are bounded separately, like those of a connection.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Speaker {
+    /// The program that embeds this node.
+    Program,
+    /// Callers of the HTTP API.
+    Api,
+    /// Other servers, through the Redis bridge.
+    Bridge,
+    /// Commands that wait at a barrier. However many there are, they do not use up the program's budget.
+    Order,
+}
+
+/// The connection index of senders without a socket. No connection table grows this large.
+const NO_CONNECTION: u32 = u32::MAX;
+
+impl Speaker {
+    /// The placeholder socket in whose name this sender makes requests.
+    pub(super) fn asker(self) -> Asker {
+        let key = ConnKey { index: NO_CONNECTION, serial: 2 * self as u32 };
+        Asker { key, namespace: ByteString::new(), socket: ByteString::new() }
+    }
+
+    /// Whether `asker` is this sender's placeholder.
+    pub(super) fn is(self, asker: &Asker) -> bool {
+        asker.key == self.asker().key
+    }
+
+    /// The metric label for the source of a publish.
+    pub(super) fn source(asker: &Asker) -> Source {
+        match asker.key.index {
+            NO_CONNECTION if Speaker::Api.is(asker) => Source::Api,
+            NO_CONNECTION if Speaker::Bridge.is(asker) => Source::Redis,
+            NO_CONNECTION => Source::Program,
+            _ => Source::Client,
+        }
+    }
+}
+
+/// The budget that a request is charged to. A sender without a socket stands for many callers, so its reads have a
+/// budget of their own, under the odd serial, and cannot block its publishes.
+fn budget(key: ConnKey, weight: usize) -> ConnKey {
+    let is_shared_read = key.index == NO_CONNECTION && weight > 1;
+    if is_shared_read { ConnKey { serial: key.serial | 1, ..key } } else { key }
+}
+
+/// The table of pending requests, and admission to it.
+pub(crate) struct PendingRequests {
+    shard: u8,
+    /// Indexed by token.
+    requests: Slab<Pending>,
+    /// The total weight of each connection's requests.
+    weights: OwnMap<ConnKey, usize>,
+    /// Requests whose outcome is known but not yet delivered.
+    ready: Vec<(u64, Result<Stamp, Refused>)>,
+    /// The current input has been queued for too long.
+    late: bool,
+}
+
+impl PendingRequests {
+    pub(super) fn new(shard: u8) -> PendingRequests {
+        PendingRequests { shard, requests: Slab::new(), weights: OwnMap::default(), ready: Vec::new(), late: false }
+    }
+
+    /// Sets whether the current input has been queued for too long. Its requests are then refused.
+    pub(crate) fn set_late(&mut self, late: bool) {
+        self.late = late;
+    }
+
+    /// Fails if the current input has been queued for too long.
+    pub(crate) fn check_in_time(&self) -> Result<(), Refused> {
+        if self.late { Err(Refusal::BUSY.into()) } else { Ok(()) }
+    }
+
+    /// Fails if the connection may not make a request of this weight now.
+    pub(super) fn admit(&self, key: ConnKey, weight: usize) -> Result<(), Refused> {
+        self.check_in_time()?;
+        if self.weights.get(&budget(key, weight)).copied().unwrap_or(0) + weight <= OPEN_MAX {
+            return Ok(());
+        }
+        // Reads are expensive, so many at once are the client's fault. Other requests pile up only if this node or the
+        // room's owner is behind.
+        Err(match weight {
+            HISTORY_WEIGHT.. => Refused::new(Code::RateLimited, "too many unanswered reads on this connection"),
+            _ => Refusal::BUSY.into(),
+        })
+    }
+
+    /// Adds a request. Returns the address to which its slot replies.
+    pub(super) fn insert(&mut self, asker: &Asker, question: Question) -> Ask {
+        let weight = question.weight();
+        *self.weights.entry(budget(asker.key, weight)).or_default() += weight;
+        let pending = Pending { asker: asker.clone(), then: Then::Nothing, question };
+        Ask { shard: self.shard, token: self.requests.insert(pending) as u64 }
+    }
+
+    /// Adds a request whose outcome is already known, and returns its token.
+    pub(super) fn insert_ready(&mut self, asker: &Asker, outcome: Result<Stamp, Refused>) -> u64 {
+        let token = self.insert(asker, Question::Decided).token;
+        self.ready.push((token, outcome));
+        token
+    }
+
+    /// Adds a request that completes when all `parts` have, and returns its token.
+    pub(crate) fn insert_union(&mut self, asker: &Asker, parts: &[u64]) -> u64 {
+        let union = self.insert(asker, Question::Union { left: parts.len(), refused: None }).token;
+        parts.iter().for_each(|part| self.set_then(*part, Then::Part(union)));
+        union
+    }
+
+    /// Sets where the reply to a request of this turn goes.
+    pub(crate) fn set_then(&mut self, token: u64, then: Then) {
+        if let Some(pending) = self.get_mut(token) {
+            pending.then = then;
+        }
+    }
+
+    /// Makes a request succeed in the next round.
+    pub(super) fn set_ready(&mut self, token: u64) {
+        self.ready.push((token, Ok(NO_POSITION)));
+    }
+
+    pub(super) fn has_ready(&self) -> bool {
+        !self.ready.is_empty()
+    }
+
+    pub(super) fn take_ready(&mut self) -> Vec<(u64, Result<Stamp, Refused>)> {
+        std::mem::take(&mut self.ready)
+    }
+
+    /// Removes a request and releases its weight. The caller has to deliver the reply.
+    pub(super) fn take(&mut self, token: u64) -> Option<Pending> {
+        let pending = self.requests.try_remove(usize::try_from(token).ok()?)?;
+        let weight = pending.question.weight();
+        let key = budget(pending.asker.key, weight);
+        if let Some(total) = self.weights.get_mut(&key) {
+            *total = total.saturating_sub(weight);
+            if *total == 0 {
+                self.weights.remove(&key);
+            }
+        }
+        Some(pending)
+    }
+
+    /// Records the outcome of one part of a union. After the last part, removes the union and returns its outcome.
+    pub(super) fn complete_part(
+        &mut self,
+        union: u64,
+        why: Option<Refused>,
+    ) -> Option<(Pending, Result<Stamp, Refused>)> {
+        let Question::Union { left, refused } = &mut self.get_mut(union)?.question else { return None };
+        *left = left.saturating_sub(1);
+        *refused = refused.take().or(why);
+        if *left > 0 {
+            return None;
+        }
+        let outcome = refused.take().map_or(Ok(NO_POSITION), Err);
+        Some((self.take(union)?, outcome))
+    }
+
+    /// Cancels a join. If it requested presence, returns the room and socket id whose presence has to be withdrawn.
+    pub(super) fn cancel_join(&mut self, token: u64) -> Option<(RoomId, ByteString)> {
+        let Pending { question: Question::Join(join), asker, .. } = self.get_mut(token)? else { return None };
+        join.cancelled = true;
+        join.manner.present.then(|| (join.room, asker.socket.clone()))
+    }
+
+    /// Whether `token` is a join that will add its socket to the room's presence list.
+    pub(super) fn joins_with_presence(&self, token: u64) -> bool {
+        let pending = usize::try_from(token).ok().and_then(|token| self.requests.get(token));
+        matches!(pending, Some(Pending { question: Question::Join(join), .. }) if join.manner.present && !join.cancelled)
+    }
+
+    /// Makes the copies of a broadcast go out as one message to all its rooms, because other servers cannot read digests.
+    pub(crate) fn merge_outward(&mut self, parts: &[u64], rooms: &[ByteString]) {
+        let mut rooms = Some(rooms);
+        for part in parts {
+            let Some(Pending { question: Question::Publish(publish), .. }) = self.get_mut(*part) else { continue };
+            publish.outward = publish.outward.take().and_then(|mut outward| {
+                outward.all_rooms = rooms.take()?.to_vec();
+                outward.except.retain(|name| !is_digest(name));
+                Some(outward)
+            });
+        }
+    }
+
+    /// Whether the connection waits for a reply.
+    pub(super) fn is_waiting(&self, key: ConnKey) -> bool {
+        self.weights.contains_key(&key)
+    }
+
+    /// Whether the connection's next join or read should be delayed until earlier ones have replies.
+    pub(super) fn has_many_reads(&self, key: ConnKey) -> bool {
+        self.weights.get(&key).is_some_and(|weight| *weight > READS_WEIGHT_MAX)
+    }
+
+    fn get_mut(&mut self, token: u64) -> Option<&mut Pending> {
+        self.requests.get_mut(usize::try_from(token).ok()?)
+    }
+
+    #[cfg(test)]
+    pub(super) fn is_empty(&self) -> bool {
+        self.requests.is_empty() && self.weights.is_empty()
+    }
+}

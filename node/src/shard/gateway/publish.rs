@@ -1,0 +1,156 @@
+//! A publish, from request to reply.
+//!
+//! 1. [`Gateway::publish`] admits the request and sends it to the room's slot.
+//! 2. The slot's owner assigns an offset and replicates the message. Every shard with members then receives the frame,
+//!    which [`Fanout`](super::fanout::Fanout) delivers.
+//! 3. [`Gateway::complete_publish`] turns the slot's reply into the outcome for the publisher, and notifies the Redis
+//!    bridge and the webhooks.
+//!
+//! A message to a socket id bypasses the slots: the id names the socket's node and shard, so no room is needed.
+//!
+//! Invariants: only the shard that accepted a publish exports it, and only after it succeeded, so it is exported once;
+//! a message that came from the bridge is not sent back to it.
+
+use std::time::{Duration, Instant};
+
+use bytes::Bytes;
+use bytestring::ByteString;
+use mesh::{
+    LANES, NodeId,
+    slot::{Publish, Stamp},
+    wire::{
+        direct::Direct,
+        message::{FLAG_VOLATILE, Refusal},
+    },
+};
+use protocol::socket_id::Place;
+
+use super::{
+    Gateway,
+    broadcast_acks::{AckSink, Survey},
+    clients::Asker,
+    env::Env,
+    epochs,
+    pending::{NO_POSITION, PendingPublish, Question, Speaker},
+};
+use crate::{
+    config::Recovery,
+    shard::{
+        export::Outward,
+        handler::{Audience, Outcome, Refused},
+        message::{HandlerMessage, Message},
+    },
+    util::{clock, pressure::Level},
+};
+
+impl Gateway {
+    /// Starts a publish and returns the token of the request.
+    pub(crate) fn publish(&mut self, asker: &Asker, publish: Publish, now: Instant) -> u64 {
+        if let Err(why) = self.pending.admit(asker.key, 1).and_then(|()| check_capacity(&self.env, &publish)) {
+            return self.pending.insert_ready(asker, Err(why));
+        }
+        if let Some(place) = self.env.locate_socket(publish.room.room()) {
+            let Publish { room, except, payload, .. } = publish;
+            self.route_direct(place, Direct { shard: place.shard, room, except, payload });
+            return self.pending.insert_ready(asker, Ok(NO_POSITION));
+        }
+        let outward = copy_for_bridge(&self.env, asker, &publish);
+        let webhook = self.webhooks.copy_message(&publish);
+        let request = PendingPublish { room: publish.room.clone(), started: now, outward, webhook };
+        let ask = self.pending.insert(asker, Question::Publish(request));
+        self.slots.publish(publish, ask, &mut self.outgoing, now);
+        ask.token
+    }
+
+    /// Handles the slot's reply and returns the outcome for the publisher.
+    pub(super) fn complete_publish(
+        &mut self,
+        asker: &Asker,
+        request: PendingPublish,
+        result: Result<Stamp, Refusal>,
+    ) -> Result<Outcome, Refused> {
+        self.tally.note_published(Speaker::source(asker), u64::from(result.is_ok()));
+        self.tally.note_answered(request.started);
+        let position = epochs::public_position(&self.env, &request.room, result?);
+        if let Some(outward) = request.outward {
+            self.outgoing.send_to_bridge(*outward);
+        }
+        if let Some(message) = request.webhook {
+            self.webhooks.published(&request.room, &message, position);
+        }
+        Ok(Outcome::Published(position))
+    }
+
+    /// Sends a message to the node and shard that issued its socket's id.
+    fn route_direct(&mut self, place: Place, direct: Direct) {
+        let node = NodeId(place.node);
+        if node == self.env.context.node && place.shard == self.env.shard {
+            self.deliver_direct(&direct);
+        } else if node == self.env.context.node {
+            self.outgoing.send_to_shard(place.shard, Message::Handler(HandlerMessage::Direct(direct)));
+        } else if self.env.is_alive(node) {
+            self.outgoing.send_to_peer(node, place.shard % LANES, direct.encode());
+        } else {
+            self.publish_to_moved_socket(direct);
+        }
+    }
+
+    /// Delivers a message to a socket whose id this shard issued.
+    pub(super) fn deliver_direct(&mut self, direct: &Direct) {
+        let Some(asker) = self.clients.find_socket(direct.room.room()) else {
+            return self.publish_to_moved_socket(direct.clone());
+        };
+        if !self.members().is_excluded(&asker, &direct.except) && asker.namespace == direct.room.namespace() {
+            self.unicast().send_payload(&asker, &direct.payload);
+        }
+    }
+
+    /// Handles a message for a socket that is not where its id points. With recovery, the socket may have reconnected
+    /// anywhere, and has then joined the room that is named after its id. Otherwise the message is dropped.
+    fn publish_to_moved_socket(&mut self, direct: Direct) {
+        let Direct { room, except, payload, .. } = direct;
+        if self.env.settings.policy.recovery(room.namespace()) == Recovery::Off {
+            return;
+        }
+        let ask = self.pending.insert(&Speaker::Program.asker(), Question::Decided);
+        let none = ByteString::new();
+        let publish = Publish { flags: FLAG_VOLATILE, id: none.clone(), from: none, except, payload, room };
+        self.slots.publish(publish, ask, &mut self.outgoing, clock::now());
+    }
+
+    /// Starts a broadcast that every recipient is to acknowledge. `encode` builds the event for a given ack id.
+    pub(crate) fn broadcast_with_ack(
+        &mut self,
+        audience: Audience,
+        encode: impl FnOnce(u64) -> Bytes,
+        sink: AckSink,
+        timeout: Duration,
+        now: Instant,
+    ) {
+        let (id, back) = (self.acks.next_cluster_id(), self.broadcasts.next_address(&self.env));
+        let survey = Survey { audience, id, payload: encode(id), due: now + timeout, back };
+        self.broadcasts.start(&self.env, survey, sink, timeout, &mut self.outgoing);
+    }
+}
+
+/// Fails if the node is shutting down, the slot's shard is overloaded, or memory is short.
+fn check_capacity(env: &Env, publish: &Publish) -> Result<(), Refused> {
+    let context = &env.context;
+    // A draining node accepts publishes until its last client has left, because only the clients know when they will.
+    if context.departure.last_call().is_cancelled() {
+        return Err(Refusal::Draining.into());
+    }
+    let is_full = context.shards[usize::from(context.shard_of_slot(publish.room.slot()))].is_full();
+    let (level, volatile) = (context.pressure.level(), publish.flags & FLAG_VOLATILE != 0);
+    if is_full || level >= Level::Publishes || (volatile && level >= Level::Volatile) {
+        return Err(Refusal::BUSY.into());
+    }
+    Ok(())
+}
+
+fn copy_for_bridge(env: &Env, asker: &Asker, publish: &Publish) -> Option<Box<Outward>> {
+    env.context.outward.as_ref().filter(|_| !Speaker::Bridge.is(asker))?;
+    let Publish { room, except, id, payload, .. } = publish.clone();
+    let volatile = publish.flags & FLAG_VOLATILE != 0;
+    Some(Box::new(Outward { room, all_rooms: Vec::new(), except, id, volatile, payload }))
+}

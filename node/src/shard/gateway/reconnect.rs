@@ -1,0 +1,314 @@
+//! Connection state recovery: opens recoverable sessions, and resumes them on any node.
+//!
+//! A new session writes its first record, and only then replies to the CONNECT with its private id. A recovery runs as
+//! follows:
+//!
+//! 1. The shard publishes a claim on the session, reads its records, and checks them against the client's offset.
+//! 2. It disconnects the session's previous socket, and rejoins each room from the client's position there.
+//! 3. When every room has returned all missed messages, it writes the record in its own name.
+//! 4. It replies to the CONNECT, then sends the missed messages and those that arrived in the meantime.
+//!
+//! Invariants:
+//! - A client gets a private id only when its record is replicated. If the first write fails, it gets none.
+//! - Recovery is all or nothing: any failure gives the client a new session.
+//! - The client is authenticated first, and rejoins only the rooms that it may join now.
+//! - The newest claim wins.
+
+use std::{
+    sync::Arc,
+    time::{Duration, Instant},
+};
+
+use bytestring::ByteString;
+use mesh::{
+    NodeId,
+    slot::{Answer, History, Stamp, Want},
+    wire::message::Refusal,
+};
+use tokio::sync::oneshot;
+
+use self::replay::replay;
+use super::{
+    Gateway,
+    clients::Asker,
+    outgoing::Task,
+    pending::{Entry, JoinQuestion, Step},
+    records::{Act, Due},
+};
+use crate::{
+    metrics::{Label as _, RecoveryResult},
+    shard::{
+        commands::{Deed, Leaving, Order},
+        handler::{Audience, Decision, Outcome, Refused, Then},
+        message::{HandlerMessage, Message},
+        recovery::{self, Entered, Entrance, Fence, Phase, Plan, Record, Return, Seen},
+    },
+    util::clock,
+};
+
+mod replay;
+
+/// How often the record is looked for, and how long after the time before: longer than a takeover takes.
+const TRIES: u32 = 20;
+
+const TRY_AGAIN: Duration = Duration::from_millis(250);
+
+impl Gateway {
+    /// Starts a new recoverable session for a socket.
+    pub(super) fn begin_session(&mut self, asker: &Asker, entrance: Entrance, now: Instant) {
+        let mut random = [0; 16];
+        match getrandom::fill(&mut random) {
+            Ok(()) => self.records().open(asker, recovery::pid(random).into(), entrance, now),
+            Err(_) => self.accept_socket(asker, None, entrance, now),
+        }
+    }
+
+    /// Handles a slot's reply to an operation on a session's record.
+    pub(super) fn handle_record_reply(&mut self, asker: &Asker, step: Step, answer: Answer) {
+        let now = clock::now();
+        match (step, answer) {
+            (Step::Write, Answer::Published(result)) => self.handle_written(asker, result, now),
+            (Step::Claim, Answer::Published(result)) => {
+                let Some(recovering) = self.clients.recovering_mut(asker) else { return };
+                let Ok(Stamp { lineage, n }) = result else {
+                    return self.fail_recovery(asker, RecoveryResult::Unreachable, now);
+                };
+                recovering.claim = Some(Fence { lineage, n });
+                self.read_record(asker, now);
+            }
+            (Step::Read, Answer::History(result)) => self.handle_records(asker, result, now),
+            // Nothing waits for a session's last write, and a slot's reply always matches the request.
+            (Step::End | Step::Write | Step::Claim | Step::Read, _) => {}
+        }
+    }
+
+    pub(super) fn handle_record_timer(&mut self, asker: &Asker, due: Due, now: Instant) {
+        match due {
+            Due::Renew => self.records().renew(asker, now),
+            Due::Retry => self.records().write(asker, now),
+            Due::ReadAgain => self.read_record(asker, now),
+        }
+    }
+
+    fn handle_written(&mut self, asker: &Asker, result: Result<Stamp, Refusal>, now: Instant) {
+        let Some(session) = self.clients.recovery_mut(asker) else { return };
+        let written = session.end_write(result.is_ok());
+        match (&session.phase, &result) {
+            (Phase::Opening(_), _) => return self.finish_opening(asker, result.is_ok(), now),
+            (Phase::Returning(_), Ok(_)) => return self.finish_recovery(asker, now),
+            (Phase::Returning(_), Err(_)) => return self.fail_recovery(asker, RecoveryResult::Unreachable, now),
+            (Phase::Live, Ok(_)) => self.records().write(asker, now),
+            (Phase::Live, Err(why)) => {
+                tracing::debug!(?why, "the record of a session could not be written");
+                self.records().retry_later(asker, now);
+            }
+        }
+        self.release_waiting(asker, result.map(|_| written), now);
+    }
+
+    /// Continues the requests that waited for the record up to the `written` version. On an error, releases all of them
+    /// and fails the joins.
+    pub(super) fn release_waiting(&mut self, asker: &Asker, written: Result<u64, Refusal>, now: Instant) {
+        for act in self.schedule.take_waiting(asker, written.unwrap_or(u64::MAX)) {
+            match (act, written) {
+                (Act::Enter { room, entry, ask }, Ok(_)) => self.send_join(asker, &room, entry, ask, now),
+                (Act::Enter { ask, .. }, Err(why)) => self.handle_reply(ask.token, Answer::Joined(Err(why))),
+                (Act::Tell { token }, _) => self.pending.set_ready(token),
+            }
+        }
+    }
+
+    fn finish_opening(&mut self, asker: &Asker, is_written: bool, now: Instant) {
+        let Some(socket) = self.clients.socket_mut(asker) else { return };
+        let Some(mut session) = socket.recovery.take() else { return };
+        let Phase::Opening(entrance) = std::mem::replace(&mut session.phase, Phase::Live) else { return };
+        if !is_written {
+            return self.accept_socket(asker, None, entrance, now);
+        }
+        let pid = session.pid.clone();
+        socket.recovery = Some(session);
+        self.records().activate(asker, now);
+        self.accept_socket(asker, Some(&pid), entrance, now);
+    }
+
+    fn read_record(&mut self, asker: &Asker, now: Instant) {
+        let Some(recovering) = self.clients.recovering_mut(asker) else { return };
+        recovering.tries += 1;
+        if recovering.tries > TRIES {
+            return self.fail_recovery(asker, RecoveryResult::Unreachable, now);
+        }
+        self.records().read(asker);
+    }
+
+    /// Decides from the session's records whether the client can recover it.
+    fn handle_records(&mut self, asker: &Asker, result: Result<History, Refusal>, now: Instant) {
+        let window = self.env.settings.policy.recovery_window(&asker.namespace);
+        let Some(recovering) = self.clients.recovering_mut(asker) else { return };
+        let Some(claim) = recovering.claim else { return };
+        let Ok(history) = result else { return self.schedule.set_timer(now + TRY_AGAIN, asker, Due::ReadAgain) };
+        if history.lineage != claim.lineage {
+            // Offsets are comparable only within one epoch. The record was lost with the previous epoch, or will be
+            // claimed there.
+            return self.fail_recovery(asker, RecoveryResult::Unknown, now);
+        }
+        let seen: Vec<Seen> = history.frames.iter().filter_map(|frame| Seen::of(frame)).collect();
+        let own = recovering.entrance.identity.room();
+        let chosen = recovery::choose(&seen, claim.n, window).and_then(|record| {
+            let (user, token) = (recovering.entrance.identity.name(), recovering.token.as_deref());
+            let plans = recovery::plan(&asker.namespace, &record, user, own.as_deref(), token)?;
+            Ok((record, plans))
+        });
+        match chosen {
+            Ok((record, plans)) => self.take_over(asker, claim.n, &record, plans, now),
+            Err(why) => self.fail_recovery(asker, why, now),
+        }
+    }
+
+    /// Takes over a claimed session: its socket id, and then each of its rooms.
+    fn take_over(&mut self, asker: &Asker, claim: u64, record: &Record, plans: Vec<Plan>, now: Instant) {
+        let id = ByteString::from(record.socket.as_str());
+        self.evict(&asker.namespace, &id, NodeId(record.node), now);
+        let Some(asker) = self.clients.rename_socket(asker, id) else {
+            return self.fail_recovery(asker, RecoveryResult::Taken, now);
+        };
+        let Some(socket) = self.clients.socket_mut(&asker) else { return };
+        let Some(session) = socket.recovery.as_deref_mut() else { return };
+        let Phase::Returning(recovering) = &mut session.phase else { return };
+        session.claim = claim;
+        let identity = recovering.entrance.identity.clone();
+        socket.identity = (!identity.is_anonymous()).then(|| Box::new(identity));
+        // One extra for this loop, so that the count cannot reach zero before every room has been started.
+        recovering.left = plans.len() + 1;
+        for plan in plans {
+            // Only the rooms that the client joined itself are authorized again.
+            if !plan.manner.asked {
+                self.rejoin(&asker, plan, now);
+            } else if let Some(decision) =
+                self.call(asker.clone(), now, |handler, socket| handler.on_return(socket, plan.room.room()))
+            {
+                self.handle_rejoin_decision(&asker, plan, decision, now);
+            }
+        }
+        self.count_room_done(&asker, now);
+    }
+
+    /// Closes the connection that holds the socket `id` on `node`.
+    fn evict(&mut self, namespace: &ByteString, id: &ByteString, node: NodeId, now: Instant) {
+        let audience = Audience::of_room(namespace.clone(), id.clone());
+        let order = Order { giver: self.env.context.node, audience, deed: Deed::Disconnect(Leaving::Connection) };
+        if node != self.env.context.node {
+            return self.outgoing.spawn(Task::Evict { node, order });
+        }
+        if let Some(holder) = self.clients.find_socket(id) {
+            return self.disconnect(&holder, Leaving::Connection, now);
+        }
+        let order = Arc::new(order);
+        self.outgoing.send_to_shards(Some(self.env.shard), || {
+            Message::Handler(HandlerMessage::Order { order: order.clone(), reply: oneshot::channel().0 })
+        });
+    }
+
+    fn handle_rejoin_decision(&mut self, asker: &Asker, plan: Plan, decision: Decision, now: Instant) {
+        let Some(recovering) = self.clients.recovering_mut(asker) else { return };
+        match decision {
+            Decision::Allow | Decision::Default => self.rejoin(asker, plan, now),
+            Decision::Refuse(why) => {
+                recovering.removed.push((plan.room.room().to_owned(), why));
+                self.count_room_done(asker, now);
+            }
+            Decision::Later(later) => self.await_deferred(asker.clone(), later, |gateway, asker, decision, now| {
+                gateway.handle_rejoin_decision(&asker, plan, decision, now);
+            }),
+        }
+    }
+
+    /// Joins one of the session's rooms, requesting the messages that the client has missed.
+    fn rejoin(&mut self, asker: &Asker, plan: Plan, now: Instant) {
+        let Plan { room, lineage, fence, after, manner } = plan;
+        let id = self.rooms.find_or_create(&room);
+        let ask = self
+            .register_join(asker, JoinQuestion { room: id, history: true, replay: false, manner, cancelled: false });
+        self.pending.set_then(ask.token, Then::Return);
+        let Some(socket) = self.clients.socket_mut(asker) else { return };
+        socket.joining.push((id, ask.token));
+        if let Some(session) = socket.recovery.as_deref_mut() {
+            session.rooms.push(Entered { room: id, fence: Some(Fence { lineage, n: fence }), manner });
+            if after > fence {
+                session.positions.advance(recovery::place(&room, lineage), after);
+            }
+        }
+        self.send_join(asker, &room, Entry { want: Want::Missed { after, lineage }, replay: false, manner }, ask, now);
+    }
+
+    /// Handles the outcome of `rejoin`.
+    pub(super) fn handle_rejoined(&mut self, asker: &Asker, outcome: Result<Outcome, Refused>) {
+        let now = clock::now();
+        let Ok(Outcome::Joined(joined)) = outcome else {
+            return self.fail_recovery(asker, RecoveryResult::Unreachable, now);
+        };
+        let Some(id) = self.rooms.find(&joined.room) else { return };
+        let Some(session) = self.clients.recovery_mut(asker) else { return };
+        let fence = session.entered(id).and_then(|entered| entered.fence);
+        let Phase::Returning(recovering) = &mut session.phase else { return };
+        if joined.history.recovered != Some(true) {
+            let same = fence.is_some_and(|fence| fence.lineage == joined.history.lineage);
+            let why = if same { RecoveryResult::NotRetained } else { RecoveryResult::Lineage };
+            return self.fail_recovery(asker, why, now);
+        }
+        recovering.missed.push((id, joined.history.frames));
+        let missed = recovering.missed.iter().flat_map(|(_, frames)| frames);
+        let (count, bytes) = missed.fold((0, 0), |(count, bytes), frame| (count + 1, bytes + frame.payload.len()));
+        if count > recovery::MISSED_MAX || bytes > recovery::MISSED_BYTES_MAX {
+            return self.fail_recovery(asker, RecoveryResult::TooMuch, now);
+        }
+        self.count_room_done(asker, now);
+    }
+
+    /// Counts a room that was rejoined or refused. After the last, writes the record in this node's name.
+    fn count_room_done(&mut self, asker: &Asker, now: Instant) {
+        let Some(recovering) = self.clients.recovering_mut(asker) else { return };
+        recovering.left = recovering.left.saturating_sub(1);
+        if recovering.left == 0 {
+            self.records().rewrite(asker, now);
+        }
+    }
+
+    /// Replies to the CONNECT of a recovered session, and sends the messages that its client has missed.
+    fn finish_recovery(&mut self, asker: &Asker, now: Instant) {
+        let Some(session) = self.clients.recovery_mut(asker) else { return };
+        if matches!(&session.phase, Phase::Returning(recovering) if recovering.held_bytes > recovery::MISSED_BYTES_MAX)
+        {
+            return self.fail_recovery(asker, RecoveryResult::TooMuch, now);
+        }
+        let Phase::Returning(recovering) = std::mem::replace(&mut session.phase, Phase::Live) else { return };
+        let Return { entrance, missed, held, removed, .. } = *recovering;
+        session.recovered = true;
+        let pid = session.pid.clone();
+        self.env.context.metrics.recoveries.of(RecoveryResult::Recovered).inc();
+        tracing::debug!(socket = %asker.socket, rooms = missed.len(), "a session came back");
+        self.records().activate(asker, now);
+        self.unicast().accept_connect(asker, Some(&pid));
+        replay(&mut self.unicast(), asker, missed, held, removed);
+        self.activate_socket(asker, entrance, now);
+    }
+
+    /// Undoes a recovery in progress, and gives the client a new session.
+    fn fail_recovery(&mut self, asker: &Asker, why: RecoveryResult, now: Instant) {
+        let Some(session) = self.clients.recovery_mut(asker) else { return };
+        let Phase::Returning(recovering) = std::mem::replace(&mut session.phase, Phase::Live) else { return };
+        let Return { entrance, fresh, .. } = *recovering;
+        let Some(socket) = self.clients.socket_mut(asker) else { return };
+        socket.recovery = None;
+        let joining = socket.joining.iter().filter_map(|(id, _)| Some(self.rooms.get(*id)?.key.room().to_owned()));
+        let joining: Vec<String> = joining.collect();
+        let joined: Vec<String> = self.members().room_names(asker).into_iter().map(str::to_owned).collect();
+        joined.into_iter().chain(joining).for_each(|room| self.leave(asker, &room, now));
+        let Some(socket) = self.clients.socket_mut(asker) else { return };
+        socket.identity = None;
+        let Some(asker) = self.clients.rename_socket(asker, fresh) else { return };
+        self.env.context.metrics.recoveries.of(why).inc();
+        let why = why.as_str();
+        tracing::info!(socket = %asker.socket, why, "a client could not come back to its session, and has a new one");
+        self.begin_session(&asker, entrance, now);
+    }
+}

@@ -1,0 +1,78 @@
+//! Sends a recovered socket the messages that it has missed, each once and in its room's order.
+
+use std::sync::Arc;
+
+use mesh::{slot::Stamp, wire::message::Frame};
+use serde_json::json;
+
+use crate::{
+    shard::{
+        gateway::{clients::Asker, epochs, members::Members, unicast::Unicast},
+        handler::Refused,
+        recovery,
+        room::{RoomId, Spoken},
+    },
+    util::envelope,
+};
+
+/// Sends the `missed` history, then the messages `held` during the recovery, then a notice for each `removed` room.
+pub(super) fn replay(
+    unicast: &mut Unicast<'_>,
+    asker: &Asker,
+    missed: Vec<(RoomId, Vec<Arc<Frame>>)>,
+    held: Vec<(RoomId, Spoken)>,
+    removed: Vec<(String, Refused)>,
+) {
+    for (id, spoken) in merged(missed).into_iter().chain(held) {
+        send_once(unicast, asker, id, &spoken);
+    }
+    for (room, why) in removed {
+        let body = json!({"room": room, "code": why.code.as_str()});
+        let notice = envelope::notice(&asker.namespace, &unicast.env.context.names.notice("removed"), &body);
+        unicast.send_payload(asker, &notice);
+    }
+}
+
+/// Sends an event unless the client already has it, and advances the client's position.
+fn send_once(unicast: &mut Unicast<'_>, asker: &Asker, id: RoomId, spoken: &Spoken) {
+    let Some(room) = unicast.rooms.get(id).map(|room| &room.key) else { return };
+    let is_excluded = Members::new(unicast.clients, unicast.rooms).is_excluded(asker, &spoken.except);
+    let Some(session) = unicast.clients.recovery_mut(asker) else { return };
+    let positions = session.entered(id).is_some_and(|entered| entered.manner.positions);
+    let at = spoken.at.map(|at| (recovery::place(room, at.lineage), at.n));
+    if at.is_some_and(|(place, n)| session.positions.at(place).is_some_and(|had| had >= n)) {
+        return;
+    }
+    if positions && !is_excluded {
+        // The notice carries the previous offset, because the connection may fail before the event arrives.
+        unicast.send_payload(asker, &epochs::position_notice(unicast.env, room, spoken.at));
+    }
+    if let (Some((place, n)), Some(session)) = (at, unicast.clients.recovery_mut(asker)) {
+        session.positions.advance(place, n);
+    }
+    if !is_excluded {
+        unicast.send_payload(asker, &spoken.payload);
+    }
+}
+
+/// What was missed, in the order of each room, and by time among them. Questions are left out: nobody waits for their answers.
+fn merged(missed: Vec<(RoomId, Vec<Arc<Frame>>)>) -> Vec<(RoomId, Spoken)> {
+    let mut rooms: Vec<(RoomId, std::iter::Peekable<std::vec::IntoIter<Arc<Frame>>>)> =
+        missed.into_iter().map(|(id, frames)| (id, frames.into_iter().peekable())).collect();
+    let mut all = Vec::new();
+    loop {
+        let heads = rooms.iter_mut().enumerate().filter_map(|(at, (_, frames))| Some((frames.peek()?.time_ms, at)));
+        let Some((_, at)) = heads.min() else { return all };
+        let (id, frames) = &mut rooms[at];
+        if let Some(frame) = frames.next() {
+            let stamp = Stamp { lineage: frame.lineage, n: frame.n };
+            let spoken = Spoken {
+                at: Some(stamp),
+                payload: frame.payload.clone(),
+                except: frame.except.clone(),
+                volatile: false,
+            };
+            all.push((*id, spoken));
+        }
+    }
+}

@@ -1,0 +1,140 @@
+//! This shard's writes to the store and its reads from it.
+//!
+//! Invariants: the store receives everything in the order of the slots' effects, so this turn's appends precede a read, a scan, a
+//! marker or a confirmation; the store never refuses an append, and the slots apply backpressure instead; nothing here waits.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use mesh::{
+    slot::{Found, Scanned, Slots},
+    wire::message::{Frame, Refusal},
+};
+use persistence::{Cursor, Query, Record, Status};
+
+use crate::{
+    metrics::DropReason,
+    shard::{
+        context::{Context, STORE_QUEUE_BYTES},
+        counters::Tally,
+        gateway::env::Env,
+        message::{Message, StoreMessage},
+    },
+    util::mailbox,
+};
+
+/// Bytes of a slot's history in one page of its scan.
+const SCAN_BYTES_MAX: usize = 256 * 1024;
+
+/// A shard's access to the store. Results arrive in the shard's mailbox.
+pub(super) struct StoreClient {
+    context: Arc<Context>,
+    shard: u8,
+    /// This turn's appends, which go to the store as one batch.
+    appends: Vec<Record>,
+    /// The last value of `Store::losses` that the slots were notified of.
+    losses: u64,
+}
+
+impl StoreClient {
+    pub(super) fn new(env: &Env) -> StoreClient {
+        StoreClient { context: env.context.clone(), shard: env.shard, appends: Vec::new(), losses: 0 }
+    }
+
+    /// Queues a frame, whose encoding is `body`.
+    pub(super) fn append(&mut self, frame: &Frame, body: Bytes) {
+        let room = frame.room.as_bytes().clone();
+        self.appends.push(Record { slot: frame.slot, room, n: frame.n, time_ms: frame.time_ms, body });
+    }
+
+    /// Passes the pending appends to the store.
+    pub(super) fn flush(&mut self, tally: &mut Tally) {
+        if self.appends.is_empty() {
+            return;
+        }
+        let count = self.appends.len();
+        tally.appends += count as u64;
+        if let Err(error) = self.context.store.append_unbounded(std::mem::take(&mut self.appends)) {
+            // The store is closed only after the shards have ended, unless its thread has died.
+            tracing::error!(%error, lost = count, "the store did not accept history");
+            tally.dropped.extend(std::iter::repeat_n(DropReason::Store, count));
+        }
+    }
+
+    /// Reports the store's health and queue length to the slots, counting `received` bytes as already queued.
+    pub(super) fn report_state(&mut self, slots: &mut Slots, received: usize) {
+        let store = &self.context.store;
+        let (queued, losses) = (store.queued_bytes(), store.losses());
+        slots.set_store_queue(queued, STORE_QUEUE_BYTES);
+        slots.set_storage(if store.status() != Status::Ok {
+            Err(Refusal::StorageFull)
+        } else if queued + received > STORE_QUEUE_BYTES / 2 {
+            Err(Refusal::BUSY)
+        } else {
+            Ok(())
+        });
+        if std::mem::replace(&mut self.losses, losses) != losses {
+            slots.handle_store_loss();
+        }
+    }
+
+    /// Starts a history read. Returns `false` if the store refused it; no result arrives then.
+    pub(super) fn read(&mut self, read: u64, query: Query, tally: &mut Tally) -> bool {
+        self.flush(tally);
+        let mailbox = self.mailbox();
+        let started = self.context.store.read(query, move |page| {
+            let found = page.ok().map(|page| Found { frames: decode(page.records), more: page.more });
+            mailbox.send(Message::Store(StoreMessage::Read { read, found }));
+        });
+        started.inspect_err(|error| tracing::warn!(%error, "history was not read")).is_ok()
+    }
+
+    /// Starts reading one page of a slot's records. Returns `false` if the store refused it; no result arrives then.
+    pub(super) fn scan(&mut self, scan: u64, slot: u16, after: u64, tally: &mut Tally) -> bool {
+        self.flush(tally);
+        let mailbox = self.mailbox();
+        let started = self.context.store.scan_slot(slot, Cursor::from(after), SCAN_BYTES_MAX, move |page| {
+            let scanned =
+                page.ok().map(|page| Scanned { frames: decode(page.records), next: page.next.map_or(0, u64::from) });
+            mailbox.send(Message::Store(StoreMessage::Scanned { scan, scanned }));
+        });
+        started.inspect_err(|error| tracing::warn!(%error, slot, "a slot was not read")).is_ok()
+    }
+
+    /// Deletes all records of a slot, including this turn's appends.
+    pub(super) fn forget_slot(&mut self, slot: u16, tally: &mut Tally) {
+        self.flush(tally);
+        if let Err(error) = self.context.store.forget_slot(slot) {
+            tracing::error!(%error, slot, "history that does not hold any more was not forgotten");
+        }
+    }
+
+    /// Stores the marker of a slot, behind this turn's appends.
+    pub(super) fn put_marker(&mut self, slot: u16, marker: Bytes, tally: &mut Tally) {
+        self.flush(tally);
+        if let Err(error) = self.context.store.put_marker(slot, marker) {
+            tracing::error!(%error, slot, "the store did not accept the marker of a slot");
+        }
+    }
+
+    /// Has the store report when all writes so far are durable.
+    pub(super) fn confirm(&mut self, slot: u16, id: u64, tally: &mut Tally) {
+        self.flush(tally);
+        let mailbox = self.mailbox();
+        self.context
+            .store
+            .confirm(move |durable| mailbox.send(Message::Store(StoreMessage::Confirmed { slot, id, durable })));
+    }
+
+    fn mailbox(&self) -> mailbox::Sender<Message> {
+        self.context.shards[usize::from(self.shard)].clone()
+    }
+}
+
+/// The store has verified each checksum, so a record that does not decode is from another version, and is skipped.
+fn decode(records: Vec<Record>) -> Vec<Arc<Frame>> {
+    records.into_iter().filter_map(|record| Frame::decode(record.body).ok().map(Arc::new)).collect()
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,95 @@
+//! The order in which a shard's store hears of things, with a store in memory.
+
+use mesh::{
+    NodeId,
+    room::RoomKey,
+    wire::message::{Frame, Origin},
+};
+
+use super::*;
+use crate::{app::gateway_with_inbox, shard::handler::NoHandler, util::clock};
+
+#[tokio::test]
+async fn what_was_appended_before_its_slot_is_forgotten_goes_and_what_comes_after_stays() {
+    let (mut store, mut inbox) = open();
+    let (slot, other) = (frame("a", 1).slot, frame("b", 1).slot);
+    assert_ne!(slot, other);
+    append(&mut store, &[frame("a", 1), frame("b", 1)]);
+    store.forget_slot(slot, &mut Tally::default());
+    append(&mut store, &[frame("a", 2)]);
+    assert_eq!(scanned(&mut store, &mut inbox, slot).await, [2]);
+    assert_eq!(scanned(&mut store, &mut inbox, other).await, [1], "another slot");
+}
+
+#[tokio::test]
+async fn a_slot_is_scanned_in_parts_with_what_was_appended_this_turn() {
+    let (mut store, mut inbox) = open();
+    let large = |n| Frame { payload: vec![0; SCAN_BYTES_MAX / 2].into(), ..frame("a", n) };
+    append(&mut store, &[large(1), large(2), large(3), large(4), large(5)]);
+    let slot = large(1).slot;
+    assert!(store.scan(7, slot, 0, &mut Tally::default()));
+    let (first, next) = answer(&mut inbox, 7).await.unwrap();
+    assert!(first.starts_with(&[1, 2]) && first.len() < 5 && next > 0, "{first:?} and more behind {next}");
+    assert_eq!(scanned(&mut store, &mut inbox, slot).await, [1, 2, 3, 4, 5]);
+}
+
+#[tokio::test]
+async fn what_is_no_frame_of_this_version_is_passed_over() {
+    let (mut store, mut inbox) = open();
+    append(&mut store, &[frame("a", 1), frame("a", 3)]);
+    let slot = frame("a", 1).slot;
+    store.append(&frame("a", 4), "of the future".into());
+    assert_eq!(scanned(&mut store, &mut inbox, slot).await, [1, 3]);
+}
+
+fn open() -> (StoreClient, mailbox::Receiver<Message>) {
+    let (gateway, inbox) = gateway_with_inbox("", NoHandler).unwrap();
+    (StoreClient::new(gateway.env()), inbox)
+}
+
+fn append(store: &mut StoreClient, frames: &[Frame]) {
+    frames.iter().for_each(|frame| store.append(frame, frame.encode()));
+}
+
+/// The numbers of all frames of a slot, read to the end.
+async fn scanned(store: &mut StoreClient, inbox: &mut mailbox::Receiver<Message>, slot: u16) -> Vec<u64> {
+    let (mut all, mut after) = (Vec::new(), 0);
+    for scan in 1..10 {
+        assert!(store.scan(scan, slot, after, &mut Tally::default()));
+        let (numbers, next) = answer(inbox, scan).await.unwrap();
+        all.extend(numbers);
+        after = next;
+        if next == 0 {
+            return all;
+        }
+    }
+    panic!("a scan does not end: {all:?}");
+}
+
+/// The numbers of one part, and where the next begins.
+async fn answer(inbox: &mut mailbox::Receiver<Message>, asked: u64) -> Option<(Vec<u64>, u64)> {
+    let Some(Message::Store(StoreMessage::Scanned { scan, scanned })) = inbox.recv().await.pop_front() else {
+        panic!("not an answer")
+    };
+    assert_eq!(scan, asked);
+    scanned.map(|Scanned { frames, next }| (frames.iter().map(|frame| frame.n).collect(), next))
+}
+
+fn frame(room: &str, n: u64) -> Frame {
+    let room = RoomKey::new("/", room);
+    Frame {
+        slot: room.slot(),
+        room,
+        lineage: 1,
+        term: 1,
+        n,
+        prev: n - 1,
+        origin: Origin { node: NodeId(0), generation: 1, shard: 0, oseq: n },
+        time_ms: clock::wall_ms(),
+        flags: 0,
+        id: "".into(),
+        from: "".into(),
+        except: Vec::new(),
+        payload: "x".into(),
+    }
+}

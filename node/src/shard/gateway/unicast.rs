@@ -1,0 +1,140 @@
+//! Sends packets to one client: events, acks and the replies to its CONNECT.
+//!
+//! Invariants: a packet is queued on its connection and written when the turn ends; a packet for a socket that is gone
+//! is dropped.
+
+use bytes::Bytes;
+use bytestring::ByteString;
+use protocol::socketio::{Args, Packet};
+
+use super::{
+    clients::{Asker, Clients},
+    env::Env,
+    outgoing::Outgoing,
+};
+use crate::{
+    metrics::Sent,
+    shard::{
+        connection::Connection,
+        counters::Tally,
+        handler::{Ack, Outcome, Refused},
+        message::{HandlerMessage, Message},
+        room::Rooms,
+    },
+    util::{clock, conn_key::ConnKey, envelope},
+};
+
+impl Sent {
+    fn of(packet: &Packet) -> Sent {
+        match packet {
+            Packet::Connect { .. } => Sent::Connect,
+            Packet::ConnectError { .. } => Sent::ConnectError,
+            Packet::Disconnect { .. } => Sent::Disconnect,
+            Packet::Event { .. } => Sent::Event,
+            Packet::Ack { .. } => Sent::Ack,
+        }
+    }
+}
+
+/// A view for sending to single clients.
+pub(crate) struct Unicast<'a> {
+    pub(super) env: &'a Env,
+    pub(super) clients: &'a mut Clients,
+    pub(super) rooms: &'a Rooms,
+    pub(super) outgoing: &'a mut Outgoing,
+    pub(super) tally: &'a mut Tally,
+}
+
+impl Unicast<'_> {
+    /// Sends a packet to a socket.
+    pub(crate) fn send(&mut self, asker: &Asker, packet: &Packet) {
+        let Some(connection) = self.clients.get_mut(asker.key) else { return };
+        if connection.socket(&asker.namespace).is_some_and(|socket| socket.id == asker.socket) {
+            if connection.say(packet) {
+                self.tally.note_sent(Sent::of(packet));
+            }
+            self.clients.mark_dirty(asker.key);
+        }
+    }
+
+    /// Sends a packet to a socket unless its connection has queued output. Returns whether it was sent.
+    pub(crate) fn send_volatile(&mut self, asker: &Asker, packet: &Packet) -> bool {
+        let busy = self.clients.get_mut(asker.key).is_none_or(|connection| connection.is_busy());
+        if busy {
+            self.tally.missed += 1;
+        } else {
+            self.send(asker, packet);
+        }
+        !busy
+    }
+
+    /// Sends a socket an event that is encoded as a room's members would receive it.
+    pub(super) fn send_payload(&mut self, asker: &Asker, payload: &Bytes) {
+        if let Some(connection) = self.clients.get_mut(asker.key) {
+            match connection.give(&asker.namespace, payload) {
+                Ok(()) => self.tally.deliveries += 1,
+                Err(error) => tracing::warn!(%error, "left out a message for one socket that it could not have read"),
+            }
+            self.clients.mark_dirty(asker.key);
+        }
+    }
+
+    /// Acknowledges an event of any socket of this node.
+    pub(crate) fn ack(&mut self, ack: Ack, args: Args) {
+        if let Some(asker) = self.clients.find_socket(&ack.of) {
+            self.send(&asker, &Packet::Ack { nsp: asker.namespace.clone(), id: ack.id, args });
+        } else if let Some(place) = self.env.locate_socket(&ack.of)
+            && place.node == self.env.context.node.0
+            && place.shard != self.env.shard
+        {
+            self.outgoing.send_to_shard(place.shard, Message::Handler(HandlerMessage::Answered { ack, args }));
+        }
+    }
+
+    /// Acknowledges an event with the outcome of the request that it caused.
+    pub(super) fn ack_outcome(&mut self, ack: Ack, outcome: Result<Outcome, Refused>) {
+        let args = match outcome {
+            Ok(outcome) => {
+                let connection = self.clients.connection_of_socket(&ack.of).and_then(|key| self.clients.get(key));
+                outcome.answer(connection.map(Connection::parser).unwrap_or_default())
+            }
+            Err(why) => envelope::answer(&why.answer(), Vec::new()),
+        };
+        self.ack(ack, args);
+    }
+
+    /// Counts a refused event, and sends the reason if its client waits for an ack.
+    pub(crate) fn refuse(&mut self, ack: Option<Ack>, why: &Refused) {
+        self.tally.rejected.push(why.code.reason());
+        if let Some(ack) = ack {
+            self.ack(ack, envelope::answer(&why.answer(), Vec::new()));
+        }
+    }
+
+    /// Accepts a CONNECT. `pid` is the private session id of a recoverable socket.
+    pub(super) fn accept_connect(&mut self, asker: &Asker, pid: Option<&str>) {
+        let body = match pid {
+            Some(pid) => format!(r#"{{"sid":"{}","pid":"{pid}"}}"#, asker.socket),
+            None => format!(r#"{{"sid":"{}"}}"#, asker.socket),
+        };
+        let Some(connection) = self.clients.get_mut(asker.key) else { return };
+        if let Some(since) = connection.enter() {
+            self.env.context.metrics.handshake_duration_seconds.observe(clock::now().saturating_duration_since(since));
+        }
+        self.send_to_connection(asker.key, &Packet::Connect { nsp: asker.namespace.clone(), auth: Some(body.into()) });
+    }
+
+    /// Refuses a CONNECT. The connection stays open.
+    pub(super) fn refuse_connect(&mut self, key: ConnKey, namespace: ByteString, why: &Refused) {
+        self.send_to_connection(key, &Packet::ConnectError { nsp: namespace, data: Some(why.connect_error().into()) });
+    }
+
+    /// Sends a packet that need not belong to an existing socket.
+    fn send_to_connection(&mut self, key: ConnKey, packet: &Packet) {
+        if let Some(connection) = self.clients.get_mut(key) {
+            connection.send_packet(packet);
+            self.tally.note_sent(Sent::of(packet));
+            self.clients.mark_dirty(key);
+        }
+    }
+}
