@@ -5,7 +5,7 @@
 //!   handler, and the handler's `Socket` borrows the gateway.
 //! - Per connection: `connection`, `client_limiter`, `recovery`, `poll_reply`, and for WebSockets `outbox`,
 //!   `ws_writer`, `tcp` and `raw_socket`.
-//! - Per room: `room`.
+//! - Per room: `room` and `listeners`.
 //! - Beyond the shard: `context`, `commands`, `forwarded`, `export`, `counters`.
 //!
 //! Invariants:

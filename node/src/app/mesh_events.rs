@@ -126,7 +126,7 @@ impl Peers {
         match Address::peek(&frame) {
             Ok(Address::Slot(slot)) => self.to_slot(slot, Message::Peer(PeerMessage::Frame { from, frame })),
             Ok(Address::Everybody) => {
-                self.everybody(|| Message::Peer(PeerMessage::Frame { from, frame: frame.clone() }))
+                self.everybody(|| Message::Peer(PeerMessage::Frame { from, frame: frame.clone() }));
             }
             Err(error) => self.drop(from, &error),
         }

@@ -3,7 +3,7 @@
 //! [`Gateway`] receives inputs one at a time on the shard's thread. Their effects are collected, and leave in batches
 //! when [`Gateway::turn`] runs. The code has three layers:
 //!
-//! 1. **Components** are the fields of `Gateway`. Each keeps its state private and knows nothing of the gateway.
+//! 1. **Components** are the fields of `Gateway`. Each keeps its state private, and none has access to the gateway.
 //! 2. **Views** borrow the components that one job needs: [`Members`], [`Unicast`], [`Fanout`], [`Presence`],
 //!    [`Reader`] (history and presence reads) and [`Records`]. A view cannot call the handler or close a connection.
 //! 3. **`Gateway`** coordinates them, with one file for each input source or operation:
@@ -196,7 +196,7 @@ impl Gateway {
         timeouts.into_iter().flatten().min()
     }
 
-    /// Whether the next turn is due at once.
+    /// Whether the next turn is due immediately.
     pub(crate) fn has_more(&self) -> bool {
         self.needs_another_round() || self.rooms.are_behind()
     }
@@ -282,7 +282,8 @@ impl Gateway {
         self.slots.flush(&mut self.tally);
         for (node, lane, error) in self.outgoing.flush(&self.env, &mut self.tally) {
             if error == SendError::NoLink {
-                // The mesh reports the lost link itself, and the slots resend when it is back. Broadcasts are not resent.
+                // The mesh reports the lost link itself, and the slots resend when it is back. Broadcasts are not
+                // resent.
                 self.abandon_broadcasts(node, now);
             } else {
                 self.slots.handle_send_failed(node, lane, now);

@@ -1,8 +1,9 @@
-//! Whoever listens to a room without a socket: a program, or somebody who watches.
+//! Room listeners: subscriptions to a room without a socket, for the application or for monitoring.
 //!
-//! Invariants: a listener hears everything from its answer on, in the room's order, or how much it missed; what waits for one
-//! is bounded by `WAITING_BYTES_MAX`, and what comes then is left out and counted; this shard stays in a room that is
-//! listened to, and nobody sees a member.
+//! Invariants:
+//! - From the reply to its request on, a listener receives every frame in room order, or a count of those it missed.
+//! - Its queue is bounded by `WAITING_BYTES_MAX`; frames beyond that are dropped and counted.
+//! - The shard stays subscribed to a room that has listeners, but a listener is not visible as a member.
 
 use std::sync::{
     Arc,
@@ -12,44 +13,44 @@ use std::sync::{
 use mesh::{slot::Stamp, wire::message::Frame};
 use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
 
-/// Bytes that may wait for one listener. A frame of any size is accepted while at most half of them wait.
+/// Maximum bytes queued for one listener. A frame of any size is accepted while the queue is at most half full.
 const WAITING_BYTES_MAX: usize = 4 * 1024 * 1024;
-/// Bytes that a frame costs besides its payload.
+/// Bytes charged per frame in addition to its payload.
 const OVERHEAD: usize = 256;
 
-/// What a listener hears.
+/// An item in a listener's channel.
 #[derive(Debug)]
 pub(crate) enum Sound {
     Frame(Arc<Frame>),
-    /// So many frames were left out here.
+    /// This many frames were dropped at this point.
     Missed(u64),
-    /// The room's history goes on from here, and may lack something before.
+    /// The room continues from this position; earlier messages may be missing.
     Gap(Stamp),
 }
 
-/// What both ends know.
+/// Counters shared by both ends of a listener's channel.
 #[derive(Debug, Default)]
 struct Backlog {
     bytes: AtomicUsize,
-    /// Frames that were left out and not told about.
+    /// Dropped frames that have not been reported yet.
     missed: AtomicU64,
 }
 
-/// The end of a listener that its room speaks to.
+/// The sending end of a listener's channel, held by the room.
 #[derive(Debug)]
 pub(crate) struct Ear {
     to: UnboundedSender<Sound>,
     backlog: Arc<Backlog>,
 }
 
-/// The other end.
+/// The receiving end of a listener's channel.
 #[derive(Debug)]
 pub(crate) struct Sounds {
     from: UnboundedReceiver<Sound>,
     backlog: Arc<Backlog>,
 }
 
-/// Both ends of a listener.
+/// Creates a listener's channel.
 pub(crate) fn ear() -> (Ear, Sounds) {
     let (to, from) = unbounded_channel();
     let backlog = Arc::new(Backlog::default());
@@ -81,7 +82,7 @@ impl Ear {
         self.to.is_closed()
     }
 
-    /// Nobody may listen any more; the room will be told.
+    /// Ignores a closed channel: a dropped listener is removed from the room separately.
     fn say(&self, sound: Sound) {
         let _ = self.to.send(sound);
     }
@@ -89,14 +90,14 @@ impl Ear {
 
 impl Backlog {
     fn take_missed(&self) -> Option<u64> {
-        // A look costs less than a change, and there is mostly nothing.
+        // A load is cheaper than a swap, and the count is usually zero.
         let missed = self.missed.load(Ordering::Relaxed) > 0;
         missed.then(|| self.missed.swap(0, Ordering::Relaxed)).filter(|missed| *missed > 0)
     }
 }
 
 impl Sounds {
-    /// The next one; `None` when the node ends. Cancel safe.
+    /// Receives the next item, or `None` when the node shuts down. Cancel safe.
     pub(crate) async fn next(&mut self) -> Option<Sound> {
         if self.from.is_empty()
             && let Some(missed) = self.backlog.take_missed()

@@ -2,7 +2,7 @@
 //!
 //! Invariants:
 //! - A message refers to the shard's state by `Sid`, token or room, never by pointer.
-//! - Every `reply` channel is answered or dropped. For an HTTP request, a dropped channel means that the session is gone.
+//! - Every `reply` channel is used or dropped. For an HTTP request, a dropped one means that the session is gone.
 
 use std::sync::Arc;
 
@@ -55,7 +55,7 @@ pub(crate) enum HttpMessage {
     PostStarted { sid: Sid, reply: oneshot::Sender<Result<usize, PollReply>> },
     /// The body of the POST.
     Post { sid: Sid, body: Bytes, reply: oneshot::Sender<PollReply> },
-    /// More of a slow body has arrived.
+    /// More of a slow POST body has arrived.
     PostProgress { sid: Sid },
     /// The body of the POST never arrived or was too large.
     PostAborted { sid: Sid },

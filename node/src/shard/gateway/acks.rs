@@ -27,33 +27,34 @@ use crate::{
     util::{conn_key::ConnKey, log_limit::warn_limited},
 };
 
-/// Questions that one connection may leave unanswered.
+/// Maximum number of pending acks per connection.
 const OPEN_MAX: usize = 256;
 
-/// The same for surveys, which other servers send in bursts, as long as the shard has fewer than `SHARD_OPEN_MAX` open.
+/// The limit per connection for broadcast acks, which other servers send in bursts. It applies while the shard has
+/// fewer than `SHARD_OPEN_MAX` pending acks.
 const BURST_OPEN_MAX: usize = 16_384;
 
 const SHARD_OPEN_MAX: usize = 262_144;
 
-/// Why a client did not answer.
+/// Why a client did not acknowledge an event.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum AskError {
-    /// Not in time. An answer that comes later is passed over.
+    /// The timeout elapsed. A later ack is ignored.
     #[error("no answer in time")]
     Timeout,
-    /// The socket is gone.
+    /// The socket disconnected.
     #[error("the socket is gone")]
     Gone,
 }
 
-/// A closure that is told a client's answer.
+/// A callback that receives a client's ack, or the reason why there is none.
 type Listener = Box<dyn FnOnce(&mut Socket<'_>, Result<Args, AskError>)>;
 
-/// Who waits for a client's answer.
+/// The recipient of a client's ack.
 pub(crate) enum Waiter {
-    /// The program.
+    /// A callback of the handler.
     Call(Listener),
-    /// A survey, whose shard is told.
+    /// A broadcast ack; the result is reported to the shard that started it.
     Survey(Back),
 }
 
@@ -128,7 +129,7 @@ impl ClientAcks {
                     clients.mark_dirty(key);
                 }
                 // A node encoded the payload, so this should not happen. If it does, the ack times out.
-                Some(Err(error)) => tracing::error!(%error, "a question that a node made cannot be read"),
+                Some(Err(error)) => tracing::error!(%error, "failed to decode the payload of a broadcast with acks"),
                 None => survey.back.report(Report::Silence, env, outgoing),
             }
         }

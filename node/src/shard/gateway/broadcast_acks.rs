@@ -1,11 +1,15 @@
-//! One question to many clients: every shard of every node asks those it has, and the shard that wants to know collects the
-//! answers.
+//! Broadcasts with acks: every shard of every node sends the event to its clients, and the originating shard collects
+//! the replies.
 //!
-//! Invariants: the question is encoded once, with one ack id for all; each shard says how many it asks and then what became
-//! of each, so that what was said before a node died is known; a survey ends when the last has spoken, and at the latest
-//! `GRACE` after its timeout: nodes that have not said everything by then, or whose link broke, are named; what it collects
-//! is bounded in bytes; it goes through the shards' mailboxes, this one's too, so that it never ends inside the call that
-//! started it.
+//! Invariants:
+//! - The event is encoded once, with one ack id for all clients.
+//! - Each shard reports its number of clients and then each result separately, so replies received before a node fails
+//!   are kept.
+//! - A broadcast ends with the last report, or at the latest `GRACE` after its timeout. Nodes that have not finished by
+//!   then, or whose link failed, are named in the result.
+//! - The collected replies are bounded in bytes.
+//! - The broadcast goes through every shard's mailbox, including this shard's, so it never completes inside the call
+//!   that started it.
 
 use std::{
     collections::{BTreeSet, HashMap},
@@ -26,29 +30,29 @@ use crate::shard::{
 
 mod tally;
 
-/// Rooms that one message of the mesh can name; a survey of more rooms is sent in parts.
+/// Maximum rooms in one mesh message. A broadcast to more rooms is sent in parts.
 const PART_ROOMS: usize = 255;
 
-/// A room that nobody is in: no name has such a character.
+/// A room that is always empty, because valid names cannot contain NUL.
 const NOBODY: &str = "\0";
 
-/// How long after the timeout other nodes may take to say who was silent.
+/// Extra time after the timeout for other nodes to report which clients timed out.
 const GRACE: Duration = Duration::from_millis(250);
 
-/// What many clients answered.
+/// The acks collected from the clients of a broadcast.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Answers {
-    /// Each client's, in the order in which they came.
+    /// The arguments of each ack, in arrival order.
     pub answers: Vec<Args>,
-    /// How many were asked.
+    /// The number of clients that the event was sent to.
     pub asked: usize,
-    /// How many of them did not answer in time, or went away.
+    /// The number of clients that timed out or disconnected without an ack.
     pub silent: usize,
-    /// Names of the nodes that were not heard to the end: they may have asked others too.
+    /// Names of the nodes whose reports are incomplete. They may have sent the event to more clients.
     pub unheard: Vec<String>,
 }
 
-/// What the observer of a survey gets.
+/// An update for the observer of a broadcast ack.
 #[derive(Debug)]
 pub(crate) enum Progress {
     /// The event went to this many clients. Reported once, and only if every node has reported its share.
@@ -57,7 +61,7 @@ pub(crate) enum Progress {
     Reply(Args),
 }
 
-/// Who is told the answers.
+/// A callback that receives all acks of a broadcast.
 pub(crate) type Collector = Box<dyn FnOnce(&mut Socket<'_>, Answers)>;
 
 /// The receiver of a broadcast's acks.
@@ -68,7 +72,7 @@ pub(crate) enum AckSink {
     Stream(Observer),
 }
 
-/// A question to many clients, as every shard gets it.
+/// A broadcast that expects acks, as each shard receives it.
 #[derive(Debug)]
 pub(crate) struct Survey {
     pub(crate) audience: Audience,
@@ -79,7 +83,7 @@ pub(crate) struct Survey {
     pub(crate) back: Back,
 }
 
-/// Where answers go.
+/// Identifies the originating shard and the broadcast that reports belong to.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Back {
     pub(crate) node: NodeId,
@@ -87,14 +91,14 @@ pub(crate) struct Back {
     pub(crate) survey: u64,
 }
 
-/// What a shard says about a survey.
+/// A shard's report on a broadcast ack.
 #[derive(Debug)]
 pub(crate) enum Report {
-    /// So many clients are asked; once by each of the node's `shards`.
+    /// The event is sent to this many clients. Each of the node's `shards` reports this once.
     Asked { clients: usize, shards: u8 },
-    /// One of them answered.
+    /// One client's ack.
     Answer(Args),
-    /// One of them did not.
+    /// One client timed out or disconnected.
     Silence,
 }
 
@@ -237,7 +241,7 @@ impl BroadcastAcks {
     }
 }
 
-/// Splits a survey into parts that the mesh can carry. Each part excludes the rooms of the parts before it.
+/// Splits a broadcast ack into parts that fit in a mesh message. Each part excludes the rooms of the parts before it.
 fn split(survey: Survey) -> Vec<Survey> {
     let Audience { namespace, rooms, except } = &survey.audience;
     if rooms.len() <= PART_ROOMS {
@@ -252,7 +256,7 @@ fn split(survey: Survey) -> Vec<Survey> {
     parts.collect()
 }
 
-/// The question as other nodes get it.
+/// Converts a broadcast ack to its mesh message.
 fn to_wire(survey: &Survey, timeout: Duration) -> survey::Survey {
     let Survey { audience, id, payload, back, .. } = survey;
     survey::Survey {

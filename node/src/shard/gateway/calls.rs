@@ -35,13 +35,13 @@ use crate::{
     util::{clock, conn_key::ConnKey},
 };
 
-/// Something to do with a socket on its own thread.
+/// A closure that runs with a socket on that socket's shard.
 pub(crate) type Errand = Box<dyn FnOnce(&mut Socket<'_>) + Send>;
 
-/// What the gateway does when a future has ended.
+/// The continuation that runs on the gateway when a future has completed.
 pub(crate) type Resume = Box<dyn FnOnce(&mut Gateway, Instant)>;
 
-/// A future of the program, for the shard's driver to run.
+/// A future of the handler, which the shard's driver runs.
 pub(crate) struct Awaited(pub(crate) Pin<Box<dyn Future<Output = Resume>>>);
 
 impl fmt::Debug for Awaited {
@@ -191,18 +191,19 @@ impl Gateway {
         let result = catch_unwind(AssertUnwindSafe(|| call(self))).ok();
         if result.is_none() {
             self.env.context.metrics.panics.inc();
-            tracing::error!("the handler panicked; the connection it was called for is closed");
+            tracing::error!("the handler panicked; closing the connection that it was called for");
         }
         result
     }
 }
 
-/// Nobody knows an event.
+/// The refusal for an event that no handler processed.
 fn unhandled(event: &str) -> Refused {
-    Refused::new(Code::UnhandledEvent, format!("nobody handles the event {event:?} here"))
+    Refused::new(Code::UnhandledEvent, format!("no handler for the event {event:?}"))
 }
 
-/// A panic in a future is that of the word it would have said: it ends its connection, as in any other call.
+/// Catches a panic in the future and raises it again in its callback, where it closes the connection like any other
+/// handler panic.
 async fn contained<T: 'static>(mut future: Pin<Box<dyn Future<Output = Word<T>>>>) -> Word<T> {
     poll_fn(|cx| match catch_unwind(AssertUnwindSafe(|| future.as_mut().poll(cx))) {
         Ok(polled) => polled,

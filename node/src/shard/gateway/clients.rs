@@ -34,7 +34,8 @@ use crate::{
     util::conn_key::{ConnKey, OwnMap},
 };
 
-/// Refers to a socket. The socket may be gone, or replaced by another in the same namespace, when the reference is used.
+/// Refers to a socket. The socket may be gone, or replaced by another in the same namespace, when the reference is
+/// used.
 #[derive(Clone, Debug)]
 pub(crate) struct Asker {
     pub(crate) key: ConnKey,

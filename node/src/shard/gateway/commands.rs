@@ -40,19 +40,19 @@ pub(super) mod listing;
 /// Shorter than a backend waits for a command, and longer than a room is without an owner when a node fails.
 const BARRIER_TIMEOUT: Duration = Duration::from_millis(1_500);
 
-/// An order to carry out, and who gets what came of it.
+/// A command to execute, and the recipient of its result.
 #[derive(Debug)]
 pub(crate) struct Carry {
     pub(crate) order: Order,
     pub(crate) back: Giver,
 }
 
-/// Who gave an order.
+/// The recipient of a command's result.
 #[derive(Debug)]
 pub(crate) enum Giver {
-    /// Another node, which wants to know what this one did.
+    /// Another node, which gets this node's part of the result.
     Peer(Responder),
-    /// A program, for which it is carried out on all nodes, by the token of its question.
+    /// A pending request of this shard. The command is executed on all nodes.
     Question { token: u64, patience: Duration },
 }
 
@@ -126,8 +126,8 @@ pub(super) struct Commands {
 }
 
 impl Commands {
-    /// Starts counting the joins of `sockets` sockets into `rooms` rooms, and returns the id for `complete_join`. If there
-    /// are no joins, replies at once.
+    /// Starts counting the joins of `sockets` sockets into `rooms` rooms, and returns the id for `complete_join`. If
+    /// there are no joins, replies at once.
     pub(super) fn begin_joins(&mut self, sockets: usize, rooms: usize, to: oneshot::Sender<Done>) -> Option<usize> {
         let (left, done) = (sockets * rooms, Done { count: sockets as u64, ..Done::default() });
         if left == 0 {

@@ -3,7 +3,7 @@
 //! The public epoch is the lineage XOR the room's tombstone mark, so deleting a room's history changes its epoch.
 //!
 //! Invariant: the mark is added to replies and removed from requests. Everything in between uses lineages, including
-//! session records and recovery offsets.
+//! session records and recovery tokens.
 
 use std::sync::Arc;
 

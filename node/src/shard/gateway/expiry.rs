@@ -20,10 +20,10 @@ use crate::{
     util::{clock, conn_key::ConnKey, envelope},
 };
 
-/// What a client is told whose token ended.
+/// The event that notifies a client that its token has expired.
 const EXPIRED: &str = "auth:expired";
 
-/// How long it may take to answer with a newer one; polling clients learn it by their next poll.
+/// How long the client has to send a newer token. A polling client gets the notice with its next poll.
 const GRACE: Duration = Duration::from_millis(250);
 
 /// A token has expired and the grace period is over: the connection has to be closed.

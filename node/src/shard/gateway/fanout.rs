@@ -43,23 +43,24 @@ use crate::{
 
 mod recoverable;
 
-/// Members whose memory is fetched together.
+/// The number of members whose state is prefetched together.
 const BATCH_MEMBERS: usize = 16;
 
-/// A room that has more than this for members is given to all of them in one turn: while it waited, it would only get more.
+/// A room with more pending bytes than this is delivered to all members in one turn, because waiting would only grow
+/// its backlog.
 const ROUND_BYTES: u64 = 256 * 1024;
 
-/// Frames of a log that one member does not get: they rise, and do not overlap.
+/// The byte ranges of a log that one member must not receive, ascending and disjoint.
 type Skipped = SmallVec<[Range<u64>; 2]>;
 
-/// A stream as its members are served from it.
+/// The state of one delivery pass over a stream's members.
 struct Serving {
     id: StreamId,
     log: Log,
     skips: OwnMap<ConnKey, Skipped>,
-    /// Some of it is volatile.
+    /// Whether the log contains volatile frames.
     has_volatile: bool,
-    /// What members that poll get who were all equally far, and how far that was.
+    /// A log position and the messages decoded from there, cached for polling members at the same position.
     polled: Option<(u64, Vec<(u64, Message)>)>,
     new_cursors: usize,
 }
@@ -115,12 +116,12 @@ impl Fanout<'_> {
     pub(super) fn append(&mut self, id: RoomId, payload: &Bytes, saying: Saying<'_>) {
         let position = |room: &RoomKey| epochs::position_notice(self.env, room, saying.at);
         if let Err(error) = self.rooms.append(id, payload, saying, position) {
-            tracing::warn!(%error, "left out a message that msgpack members could not have read");
+            tracing::warn!(%error, "skipped a message that cannot be encoded for msgpack members");
             self.tally.dropped.push(DropReason::Mesh);
         }
     }
 
-    /// Delivers what rooms said, as far as the turn may.
+    /// Delivers pending room messages, up to the turn's allowance.
     pub(super) fn deliver_rooms(&mut self, allowance: &mut Allowance) {
         while let Some(most) = allowance.members()
             && let Some(stream) = self.rooms.next_behind()
@@ -134,16 +135,16 @@ impl Fanout<'_> {
         }
     }
 
-    /// Delivers what one room said to all of its members now.
+    /// Delivers one room's pending messages to all its members now.
     pub(super) fn deliver_room(&mut self, room: RoomId) {
         for stream in self.streams_of(room) {
-            // What was said during a round needs another one.
+            // Messages appended during a round need another round.
             while self.serve_members(stream, usize::MAX).is_some() {}
         }
         recoverable::deliver(self, room);
     }
 
-    /// Delivers what one room said to one of its members now.
+    /// Delivers one room's pending messages to one member now.
     pub(super) fn deliver_member(&mut self, room: RoomId, member: ConnKey) {
         for stream in self.streams_of(room) {
             let Some(mut serving) = self.begin_serving(stream) else { continue };
@@ -180,7 +181,7 @@ impl Fanout<'_> {
         forms.into_iter().map(move |form| StreamId { room, form })
     }
 
-    /// Serves the next members of a stream, `most` at most; how many they were, or `None` if everybody has everything.
+    /// Serves up to `most` members of a stream. Returns how many were served, or `None` if all members are up to date.
     fn serve_members(&mut self, id: StreamId, most: usize) -> Option<usize> {
         let mut serving = self.begin_serving(id)?;
         let mut served = 0;
@@ -201,13 +202,13 @@ impl Fanout<'_> {
         Some(served)
     }
 
-    /// Reads what a write to these members will. The kernel's work has pushed it out of the processor's cache since the last message;
-    /// here the misses overlap, between two system calls each is waited for alone.
+    /// Prefetches the state that writing to these members needs. Kernel work has evicted it from the CPU cache since
+    /// the last message. Here the cache misses overlap; between system calls each would stall separately.
     fn warm(&self, members: &[(ConnKey, u64)]) {
         members.iter().filter_map(|(member, _)| self.clients.get(*member)?.wire.as_ref()).for_each(Wire::warm);
     }
 
-    /// Whoever begins has to give the log back. `None` if everybody has everything.
+    /// Borrows a stream's log, which the caller must return. Returns `None` if all members are up to date.
     fn begin_serving(&mut self, id: StreamId) -> Option<Serving> {
         let (log, deliveries) = self.rooms.lend(id)?;
         let skips = self.who_skips(id);
@@ -216,9 +217,9 @@ impl Fanout<'_> {
         Some(Serving { id, log, skips, has_volatile, polled: None, new_cursors: 0 })
     }
 
-    /// Gives a member, who was given everything up to `given`, the rest.
+    /// Sends a member the log from position `given` to the end.
     ///
-    /// It is one piece with its caller down to the system call: after that the processor predicts no return.
+    /// Inlined down to the system call, because the CPU mispredicts returns after one.
     #[inline(always)]
     fn serve(&mut self, member: ConnKey, given: u64, serving: &mut Serving) {
         let Serving { id, log, skips, has_volatile, new_cursors, .. } = serving;
@@ -271,7 +272,7 @@ impl Fanout<'_> {
         self.clients.mark_dirty(member);
     }
 
-    /// What a member does not get from `given` on: what is not for it and, if its queue is full, what is volatile.
+    /// The frames from `given` on that a member skips: those that exclude it, and volatile ones if its queue is full.
     fn skipped_by(&mut self, member: ConnKey, given: u64, serving: &Serving) -> Skipped {
         let is_due = |bytes: &&Range<u64>| bytes.start >= given;
         let mut skipped: Skipped = serving.skips.get(&member).into_iter().flatten().filter(is_due).cloned().collect();
@@ -290,7 +291,7 @@ impl Fanout<'_> {
         skipped
     }
 
-    /// Which members must not get which parts of a stream's log.
+    /// Maps each excluded member to the parts of a stream's log that it must not receive.
     fn who_skips(&self, id: StreamId) -> OwnMap<ConnKey, Skipped> {
         let mut skips: OwnMap<ConnKey, Skipped> = OwnMap::default();
         let Some(room) = self.rooms.get(id.room) else { return skips };
@@ -309,7 +310,7 @@ impl Fanout<'_> {
     }
 }
 
-/// What a log has from `given` on and is not skipped, each piece with where it starts.
+/// The parts of a log from `given` on that are not skipped, each with its start position.
 fn pieces<'a>(log: &'a Log, given: u64, skipped: &'a Skipped) -> impl Iterator<Item = (u64, &'a [u8])> {
     let (begins, ends) = (skipped.iter().map(|skip| skip.start), skipped.iter().map(|skip| skip.end));
     let between = std::iter::once(given).chain(ends).zip(begins.chain([log.end()]));
@@ -320,7 +321,7 @@ fn is_skipped(skipped: &Skipped, at: u64) -> bool {
     skipped.get(skipped.partition_point(|bytes| bytes.end <= at)).is_some_and(|bytes| bytes.contains(&at))
 }
 
-/// The messages of a log from `given` on and where each starts, for members that poll.
+/// Splits log bytes that start at `given` into messages with their start positions, for polling members.
 fn split(bytes: &[u8], given: u64, parser: Parser) -> Vec<(u64, Message)> {
     let bytes = Bytes::copy_from_slice(bytes);
     let mut messages = frame::messages(&bytes);
@@ -329,7 +330,7 @@ fn split(bytes: &[u8], given: u64, parser: Parser) -> Vec<(u64, Message)> {
         let at = given + (bytes.len() - messages.remaining()) as u64;
         match messages.next() {
             Some(Ok(message)) => split.push((at, parser.polled(message))),
-            // The payload came from a peer that does not frame as we do: what is left of it cannot be read.
+            // On an error the payload came from a peer with another framing, so the rest cannot be decoded.
             Some(Err(_)) | None => return split,
         }
     }

@@ -54,7 +54,7 @@ impl HandlerQueues {
         !self.blocked.is_empty() && self.blocked.contains_key(socket)
     }
 
-    /// Whether the next event of a waiting socket would be refused for lack of room.
+    /// Whether the next event of a waiting socket would be refused because the queue is full.
     pub(super) fn is_full(&self, socket: &ByteString) -> bool {
         let is_full = |queue: &EventQueue| queue.events.len() >= SOCKET_EVENTS_MAX || queue.bytes >= SOCKET_BYTES_MAX;
         self.blocked.get(socket).is_some_and(|queue| is_full(queue) || self.bytes >= SHARD_BYTES_MAX)

@@ -50,7 +50,7 @@ pub(super) fn decode(
             Ok(packet.map(Input::Packet))
         }
         Err(error) => {
-            tracing::debug!(%error, "closing a connection that does not speak Socket.IO");
+            tracing::debug!(%error, "closing a connection that sent an invalid Socket.IO packet");
             tally.rejected.extend(broken_limit(error));
             env.context.metrics.packets_received.of(PacketType::Invalid).inc();
             Err(CloseReason::ParseError)
@@ -58,8 +58,8 @@ pub(super) fn decode(
     }
 }
 
-/// The limit that a packet is beyond, if that is what is wrong with it.
-#[expect(clippy::wildcard_enum_match_arm, reason = "all else is malformed, at any size")]
+/// The limit that a packet exceeds, if that caused the decode error.
+#[expect(clippy::wildcard_enum_match_arm, reason = "all other errors are malformed packets, not exceeded limits")]
 fn broken_limit(error: DecodeError) -> Option<RejectReason> {
     match error {
         DecodeError::TooManyAttachments { .. } => Some(RejectReason::Attachments),
@@ -107,7 +107,7 @@ pub(super) fn extend_deadlines(connection: &mut Connection, env: &Env, now: Inst
     }
 }
 
-/// Ends a connection's backlog, and counts what is left of it as refused.
+/// Clears a connection's backlog, and counts the discarded input as refused.
 pub(super) fn end_backlog(connection: &mut Connection, tally: &mut Tally) {
     let left = connection.conduct.clear_backlog();
     connection.apply_backpressure();

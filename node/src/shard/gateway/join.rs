@@ -196,7 +196,7 @@ impl Gateway {
                 self.join(asker, &RoomKey::new(&asker.namespace, &room), Entry::PLAIN, now);
             }
             // The user's name is not a valid room name, so the user has no room.
-            Err(why) => tracing::debug!(%why, "a user without a room"),
+            Err(why) => tracing::debug!(%why, "the user name is not a valid room name; not joining a user room"),
         }
     }
 
@@ -275,7 +275,7 @@ fn replay(unicast: &mut Unicast<'_>, asker: &Asker, room: &RoomKey, frames: &[Ar
         let notice = positions.then(|| epochs::position_notice(unicast.env, room, at));
         for payload in notice.iter().chain([&frame.payload]) {
             if let Err(error) = connection.give(&asker.namespace, payload) {
-                tracing::warn!(%error, "left out a message of a history that cannot be read");
+                tracing::warn!(%error, "skipped a history message that cannot be decoded");
             }
         }
     }

@@ -20,7 +20,8 @@ use crate::{
     util::conn_key::ConnKey,
 };
 
-/// The name of the room that contains every socket of a namespace. Clients cannot use it: their room names are not empty.
+/// The name of the room that contains every socket of a namespace. Clients cannot use it: their room names are not
+/// empty.
 pub(crate) const EVERYONE: &str = "";
 
 /// Up to this many rooms of a socket, comparing their names is faster than building a key and looking it up.

@@ -22,24 +22,24 @@ use crate::{
     util::{conn_key::ConnKey, log_limit::warn_limited},
 };
 
-/// What the shard's driver has to start after a turn.
+/// Asynchronous work that the shard's driver starts after a turn.
 #[derive(Debug)]
 pub(crate) enum Task {
-    /// Run a future of the program, and call what comes of it.
+    /// Runs a future of the handler, then resumes the gateway with its result.
     Await(Awaited),
-    /// Call `handle_writable` when the socket takes bytes again.
+    /// Calls `handle_writable` when the TCP socket is writable again.
     AwaitWritable(ConnKey, Rc<Line>),
-    /// Carry out an order.
+    /// Executes a command.
     Carry(Carry),
-    /// Have another node send sockets away; nobody waits for it.
+    /// Makes another node disconnect sockets, without waiting for the result.
     Evict { node: NodeId, order: Order },
-    /// Ask a peer; the answer is for `handle_fetched`.
+    /// Sends a request to a peer and passes the reply to `handle_fetched`.
     Fetch { read: u64, from: NodeId, request: Bytes },
-    /// Have the node of this session, whose WebSocket this node carries, send its client away.
+    /// Makes the session's node disconnect a client whose WebSocket this node forwards.
     SendAway(Sid),
-    /// Serve a client whose request came to another node.
+    /// Serves a client request that another node forwarded.
     Serve(Forwarded),
-    /// Read frames from this WebSocket until it ends.
+    /// Reads frames from this WebSocket until it closes.
     ReadWebSocket { key: ConnKey, line: Rc<Line>, rest: Bytes },
 }
 

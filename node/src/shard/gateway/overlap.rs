@@ -1,9 +1,10 @@
 //! Delivers a broadcast once to a socket that is in several of its rooms.
 //!
-//! Each room gets its own copy of the message, and each copy excludes the members of the rooms before it. The mesh carries at most
-//! 255 excluded names, so a large broadcast packs the earlier rooms into a single name, a *digest*: a NUL character, which no room
-//! name contains, followed by a hash of each room. Digests are stored with history, so their format must not change. A node that
-//! does not know digests takes one for an empty room, and may deliver duplicates.
+//! Each room gets its own copy of the message, and each copy excludes the members of the rooms before it. The mesh
+//! carries at most 255 excluded names, so a large broadcast packs the earlier rooms into a single name, a *digest*: a
+//! NUL character, which no room name contains, followed by a hash of each room. Digests are stored with history, so
+//! their format must not change. A node that does not know digests takes one for an empty room, and may deliver
+//! duplicates.
 
 use std::collections::HashSet;
 
@@ -51,7 +52,7 @@ impl<'a> Overlap<'a> {
 pub(super) struct Digests<'a>(HashSet<&'a [u8]>);
 
 impl<'a> Digests<'a> {
-    /// Does not allocate if there is no digest.
+    /// Collects the digests in `except`. Does not allocate if there is none.
     pub(super) fn among(except: &'a [ByteString]) -> Digests<'a> {
         let digests = except.iter().filter_map(|name| name.strip_prefix(DIGEST_PREFIX));
         Digests(digests.flat_map(|hashes| hashes.as_bytes().chunks(HASH_CHARS)).collect())

@@ -22,21 +22,21 @@ use super::{
 };
 use crate::util::{conn_key::ConnKey, pressure::Level};
 
-/// How often something is given up while memory is short.
+/// The interval at which connections are closed under memory pressure.
 const RELIEVE_EVERY: Duration = Duration::from_millis(500);
 
-/// The share of those concerned that is given up at once.
+/// One in this many candidates is closed per step.
 const RELIEF_SHARE: usize = 8;
 
-/// Who is behind by less frees too little to be given up for it.
+/// Minimum backlog of a connection that is closed under memory pressure. A smaller one would free too little.
 const BEHIND_MIN: usize = 16 * 1024;
 
-/// What became of an order to tell some to leave.
+/// The result of a request to shed connections.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Shed {
-    /// So many were told.
+    /// The number of connections closed.
     pub(crate) told: usize,
-    /// So many can still be told, about.
+    /// The approximate number of connections that can still be closed.
     pub(crate) left: usize,
 }
 
@@ -50,7 +50,7 @@ pub(crate) struct Overload {
     relieved_at: Option<Instant>,
 }
 
-/// A WebSocket whose session is on another node.
+/// A WebSocket that this node forwards to the node of its session.
 #[derive(Debug)]
 struct ForwardedWebSocket {
     sid: Sid,
@@ -129,8 +129,8 @@ impl Overload {
         self.forwarded.try_remove(id);
     }
 
-    /// Returns the connections to close at the current memory pressure: a share of the polling ones, idlest first, and at
-    /// higher pressure a share of the lagging ones, furthest behind first.
+    /// Returns the connections to close at the current memory pressure: a share of the polling ones, idlest first, and
+    /// at higher pressure a share of the lagging ones, furthest behind first.
     pub(super) fn relieve_memory(&mut self, env: &Env, clients: &Clients, now: Instant) -> Vec<(ConnKey, CloseReason)> {
         let level = env.context.pressure.level();
         if level < Level::Polling

@@ -137,7 +137,7 @@ impl Question {
 /// A sender that has no socket. The pending requests of each are bounded separately, like those of a connection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Speaker {
-    /// The program that embeds this node.
+    /// The application that embeds this node.
     Program,
     /// Callers of the HTTP API.
     Api,
@@ -304,10 +304,12 @@ impl PendingRequests {
     /// Whether `token` is a join that will add its socket to the room's presence list.
     pub(super) fn joins_with_presence(&self, token: u64) -> bool {
         let pending = usize::try_from(token).ok().and_then(|token| self.requests.get(token));
-        matches!(pending, Some(Pending { question: Question::Join(join), .. }) if join.manner.present && !join.cancelled)
+        let Some(Pending { question: Question::Join(join), .. }) = pending else { return false };
+        join.manner.present && !join.cancelled
     }
 
-    /// Makes the copies of a broadcast go out as one message to all its rooms, because other servers cannot read digests.
+    /// Makes the copies of a broadcast go out as one message to all its rooms, because other servers cannot read
+    /// digests.
     pub(crate) fn merge_outward(&mut self, parts: &[u64], rooms: &[ByteString]) {
         let mut rooms = Some(rooms);
         for part in parts {

@@ -45,7 +45,7 @@ pub(super) fn describe(clients: &Clients, asker: &Asker) -> Member {
     let identity = clients.identity(asker);
     let user = identity.and_then(|identity| identity.user.as_deref());
     let info = identity.and_then(Identity::shown_info);
-    // Strings and checked JSON always serialise.
+    // Serializing strings and validated JSON cannot fail.
     let body = serde_json::to_string(&Description { id: &asker.socket, user, info }).unwrap_or_default();
     Member { id: asker.socket.clone(), body: body.into() }
 }

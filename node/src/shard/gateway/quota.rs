@@ -1,22 +1,23 @@
-//! How many members a turn serves before the thread looks for news.
+//! Decides how many room members a turn serves before the thread checks for new input.
 //!
 //! Invariants:
-//! - small rooms are served together: nothing is gained by looking between them;
-//! - while news comes, a large room is served in short turns: a message that waits unheard misses the writes that it could have shared;
-//! - in silence they grow: looking costs as much as a few writes;
-//! - the longer hearing took, the more are served, so that a flood does not starve members.
+//! - Small rooms are served together, since checking between them gains nothing.
+//! - While input arrives, a large room is served in short turns, because an unread message misses writes that it could
+//!   have shared.
+//! - Without input the turns grow, because a check costs as much as a few writes.
+//! - The longer input processing took, the more members are served, so that a flood cannot starve delivery.
 
 use std::time::{Duration, Instant};
 
 const MEMBERS_MIN: usize = 64;
-/// What they cost is what a message may wait to be heard.
+/// Maximum members per turn. Serving them is the longest that a new message waits to be read.
 const MEMBERS_MAX: usize = 512;
-/// So much hearing earns one member: about half a write.
+/// Each such interval of input processing adds one member to the turn. It is about half the time of a write.
 const HEARING_PER_MEMBER: Duration = Duration::from_micros(4);
-/// So many members served in silence earn one.
+/// Without input, the turn grows by one member for every this many members served.
 const SILENT_PER_MEMBER: usize = 8;
 
-/// What one turn may still serve.
+/// The number of members that the current turn may still serve.
 #[derive(Debug)]
 pub(super) struct Allowance {
     left: usize,
@@ -24,34 +25,34 @@ pub(super) struct Allowance {
 }
 
 impl Allowance {
-    /// Members of the next stream, at most; `None` ends the turn.
+    /// Maximum members to serve from the next stream, or `None` if the allowance is used up.
     pub(super) fn members(&self) -> Option<usize> {
         (self.left > 0).then(|| self.left.min(self.per_stream))
     }
 
-    /// So many of one stream were served.
+    /// Records that this many members of one stream were served.
     pub(super) fn spend(&mut self, members: usize) {
         self.left = if members < self.per_stream { self.left.saturating_sub(members) } else { 0 };
     }
 }
 
-/// See the module.
+/// Tracks recent input to compute each turn's `Allowance`.
 #[derive(Debug, Default)]
 pub(super) struct Quota {
-    /// Members that a large room could be served since the last input.
+    /// The sum of the per-stream allowances since the last input.
     silent: usize,
-    /// When the first input since the last turn came.
+    /// When the first input since the last turn arrived.
     hearing_since: Option<Instant>,
 }
 
 impl Quota {
-    /// An input came. Only the first of a turn looks at the clock.
+    /// Records an input. Only the first of a turn reads the clock.
     pub(super) fn note_input(&mut self, now: impl FnOnce() -> Instant) {
         self.silent = 0;
         self.hearing_since.get_or_insert_with(now);
     }
 
-    /// A turn begins.
+    /// Computes the allowance for a new turn.
     pub(super) fn take(&mut self, now: Instant) -> Allowance {
         let earned = self.hearing_since.take().map_or(self.silent / SILENT_PER_MEMBER, |since| {
             let earned = now.saturating_duration_since(since).as_micros() / HEARING_PER_MEMBER.as_micros();

@@ -3,7 +3,7 @@
 //! A new session writes its first record, and only then replies to the CONNECT with its private id. A recovery runs as
 //! follows:
 //!
-//! 1. The shard publishes a claim on the session, reads its records, and checks them against the client's offset.
+//! 1. The shard publishes a claim on the session, reads its records, and checks the client's token against them.
 //! 2. It disconnects the session's previous socket, and rejoins each room from the client's position there.
 //! 3. When every room has returned all missed messages, it writes the record in its own name.
 //! 4. It replies to the CONNECT, then sends the missed messages and those that arrived in the meantime.
@@ -48,7 +48,7 @@ use crate::{
 
 mod replay;
 
-/// How often the record is looked for, and how long after the time before: longer than a takeover takes.
+/// Maximum attempts to read the record. With the delay between them, they take longer than a failover.
 const TRIES: u32 = 20;
 
 const TRY_AGAIN: Duration = Duration::from_millis(250);
@@ -99,7 +99,7 @@ impl Gateway {
             (Phase::Returning(_), Err(_)) => return self.fail_recovery(asker, RecoveryResult::Unreachable, now),
             (Phase::Live, Ok(_)) => self.records().write(asker, now),
             (Phase::Live, Err(why)) => {
-                tracing::debug!(?why, "the record of a session could not be written");
+                tracing::debug!(?why, "failed to write a session's recovery record");
                 self.records().retry_later(asker, now);
             }
         }
@@ -285,7 +285,7 @@ impl Gateway {
         session.recovered = true;
         let pid = session.pid.clone();
         self.env.context.metrics.recoveries.of(RecoveryResult::Recovered).inc();
-        tracing::debug!(socket = %asker.socket, rooms = missed.len(), "a session came back");
+        tracing::debug!(socket = %asker.socket, rooms = missed.len(), "session recovered");
         self.records().activate(asker, now);
         self.unicast().accept_connect(asker, Some(&pid));
         replay(&mut self.unicast(), asker, missed, held, removed);
@@ -308,7 +308,11 @@ impl Gateway {
         let Some(asker) = self.clients.rename_socket(asker, fresh) else { return };
         self.env.context.metrics.recoveries.of(why).inc();
         let why = why.as_str();
-        tracing::info!(socket = %asker.socket, why, "a client could not come back to its session, and has a new one");
+        tracing::info!(
+            socket = %asker.socket,
+            why,
+            "recovery failed: the client could not come back to its session and gets a new one"
+        );
         self.begin_session(&asker, entrance, now);
     }
 }

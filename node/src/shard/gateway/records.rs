@@ -34,10 +34,10 @@ use crate::{
     util::{clock, conn_key::ConnKey},
 };
 
-/// How often a live session is written again, so that it outlives `RECORD_TTL`.
+/// The interval at which a live session's record is rewritten, so that it does not expire after `RECORD_TTL`.
 const RENEW: Duration = Duration::from_secs(240);
 
-/// How long after a record that could not be written the next is tried.
+/// The delay before a failed record write is retried.
 const RETRY: Duration = Duration::from_secs(1);
 
 /// The action of a session's timer.
@@ -92,7 +92,7 @@ impl RecordSchedule {
         self.waiting.entry(asker.key).or_default().push(Waiting { version, socket: asker.socket.clone(), act });
     }
 
-    /// What waits for versions of a socket's record up to `upto`.
+    /// Takes the operations that wait for versions of a socket's record up to `upto`.
     pub(super) fn take_waiting(&mut self, asker: &Asker, upto: u64) -> Vec<Act> {
         let Some(all) = self.waiting.get_mut(&asker.key) else { return Vec::new() };
         let is_ready = |waiting: &Waiting| waiting.socket == asker.socket && waiting.version <= upto;

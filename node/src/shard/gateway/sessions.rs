@@ -50,7 +50,7 @@ impl Gateway {
         self.clients.arm_timer(&self.env, key);
     }
 
-    /// Opens a session on a fresh WebSocket.
+    /// Opens a session on a new WebSocket.
     pub(crate) fn open_websocket(&mut self, newcomer: Newcomer, tcp: Tcp, rest: Bytes, now: Instant) {
         let mut wire = Wire::new(tcp);
         wire.become_transport();

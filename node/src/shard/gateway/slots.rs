@@ -215,8 +215,8 @@ impl SlotDriver {
         }
     }
 
-    /// Reports the state of the store to the slots; clients have sent `received` bytes since the last turn. Called before every
-    /// input, because the queue is shared by all shards.
+    /// Reports the state of the store to the slots; clients have sent `received` bytes since the last turn. Called
+    /// before every input, because the queue is shared by all shards.
     pub(super) fn check_store(&mut self, received: usize) {
         self.store.report_state(&mut self.slots, received);
     }
@@ -319,8 +319,8 @@ impl SlotDriver {
         self.handover_replies.drain(..).for_each(|to| reply(to, handover));
     }
 
-    /// Updates the sampled gauges if that is due, about once a second, and returns whether it was. `held_bytes` of events
-    /// wait for the handler.
+    /// Updates the sampled gauges if that is due, about once a second, and returns whether it was. `held_bytes` of
+    /// events wait for the handler.
     pub(super) fn sample_gauges(&mut self, rooms: &Rooms, held_bytes: usize, tally: &mut Tally, now: Instant) -> bool {
         let is_due = self.gauges.begin_sample(now);
         if is_due {

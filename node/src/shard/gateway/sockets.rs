@@ -74,7 +74,8 @@ impl Gateway {
         if !self.queues.is_blocked(&asker.socket) {
             self.call_on_event(asker, &Event::new(name, args), ack, now);
         } else if let Err(ack) = self.queues.push_event(&asker.socket, args, ack) {
-            let why = Refused::new(Code::RateLimited, "too many events wait for an earlier one of this socket");
+            let why =
+                Refused::new(Code::RateLimited, "too many events are queued behind an earlier event of this socket");
             self.unicast().refuse(ack, &why);
         }
     }

@@ -73,7 +73,9 @@ impl Unicast<'_> {
         if let Some(connection) = self.clients.get_mut(asker.key) {
             match connection.give(&asker.namespace, payload) {
                 Ok(()) => self.tally.deliveries += 1,
-                Err(error) => tracing::warn!(%error, "left out a message for one socket that it could not have read"),
+                Err(error) => {
+                    tracing::warn!(%error, "skipped a direct message that cannot be encoded for the client's parser");
+                }
             }
             self.clients.mark_dirty(asker.key);
         }

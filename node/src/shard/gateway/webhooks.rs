@@ -34,7 +34,7 @@ use crate::{
     util::envelope,
 };
 
-/// How long a room must be empty before that is told: whoever reconnects has not left it.
+/// How long a room must stay empty before it is reported as vacated, so that a reconnect does not count.
 const EMPTY: Duration = Duration::from_secs(3);
 
 /// The webhook events of the current turn.

@@ -7,19 +7,20 @@ use mesh::NodeId;
 use super::{Answers, Progress, Report};
 use crate::util::log_limit::warn_limited;
 
-/// Bytes of replies that are collected; a client that replies beyond that is counted as silent.
+/// Maximum bytes of collected replies. A client whose reply does not fit is counted as timed out.
 const ANSWERS_BYTES_MAX: usize = 8 * 1024 * 1024;
 
 /// Receives replies as they arrive, instead of all at the end.
 pub(crate) type Observer = Box<dyn FnMut(Progress)>;
 
-/// The state of one survey.
+/// The progress of one broadcast ack.
 pub(super) struct Tally {
     /// Nodes whose reports are incomplete.
     waiting: BTreeMap<NodeId, Waiting>,
-    /// The survey was sent in this many parts, and every shard reports on each.
+    /// The number of parts that the broadcast was sent in. Every shard reports on each part.
     parts: usize,
-    /// Nodes of which some shard has not reported its number of clients. A node that is lost before that stays counted.
+    /// The number of nodes with a shard that has not reported its client count. A node that is lost before reporting
+    /// stays in this number.
     uncounted: usize,
     /// Bytes of replies that may still be collected.
     bytes_left: usize,
@@ -27,7 +28,7 @@ pub(super) struct Tally {
     observer: Option<Observer>,
 }
 
-/// What a node has not reported.
+/// The reports that one node still owes.
 #[derive(Default)]
 struct Waiting {
     /// Outstanding reports of a number of clients; `None` until the first one names the node's number of shards.
@@ -105,7 +106,7 @@ impl Tally {
         self.waiting.is_empty()
     }
 
-    /// What was collected.
+    /// Returns the collected replies.
     pub(super) fn into_answers(self) -> Answers {
         self.collected
     }

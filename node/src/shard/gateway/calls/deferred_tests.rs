@@ -71,7 +71,7 @@ fn who_wants_in_waits_and_may_be_refused() {
     }
 }
 
-/// The stock client connects anew without leaving when it is told to while its CONNECT is not answered.
+/// The stock client sends a second CONNECT, without a DISCONNECT, if `connect()` is called while the first is pending.
 #[test]
 fn of_two_wishes_to_enter_a_namespace_the_newer_counts() {
     let mut world = World::new(false);

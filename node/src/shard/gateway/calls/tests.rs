@@ -1,4 +1,4 @@
-//! Tests of an embedding program's calls: real packets over polling into one shard's gateway, without a clock or a socket.
+//! Tests of handler calls. Real packets are sent over polling to one shard's gateway, without a real clock or network.
 
 use std::{
     collections::VecDeque,
@@ -27,13 +27,13 @@ use crate::{
     util::clock,
 };
 
-/// A handler that writes down how it was called and does what an event's name says.
+/// A handler that records its calls and acts according to the event's name.
 #[derive(Default)]
 pub(super) struct Scripted {
     engine: bool,
     calls: Mutex<Vec<String>>,
     kept: Mutex<Option<Ack>>,
-    /// Who waits for a word, in the order in which they came.
+    /// The senders that complete the deferred results, oldest first.
     pub(super) waiting: Mutex<VecDeque<oneshot::Sender<&'static str>>>,
 }
 
@@ -46,7 +46,7 @@ impl Scripted {
         std::mem::take(&mut *self.calls.lock().unwrap())
     }
 
-    /// Something that is made of a word which comes later; what was forgotten is `None`.
+    /// Returns a deferred result that waits for a string from the test. `then` gets `None` if the sender was dropped.
     fn later<T: 'static>(&self, then: impl FnOnce(&mut Socket<'_>, Option<&'static str>) -> T + 'static) -> Later<T> {
         let (tell, told) = oneshot::channel();
         self.waiting.lock().unwrap().push_back(tell);
@@ -54,12 +54,12 @@ impl Scripted {
     }
 }
 
-/// The test and the gateway share one handler.
+/// A handler shared by the test and the gateway.
 #[derive(Clone)]
 struct Shared(Arc<Scripted>);
 
 impl Shared {
-    /// What is told later; `None` if the event's name says something else.
+    /// Starts the operation that `event` names. Returns `None` for an unknown name.
     fn start(&self, socket: &mut Socket<'_>, event: &str, args: &Args) -> Option<()> {
         let kept = self.0.clone();
         let note_answer = move |socket: &mut Socket<'_>, answer: Result<Args, AskError>| {
@@ -186,7 +186,7 @@ impl Handler for Shared {
     }
 }
 
-/// A gateway, its handler, and the time.
+/// A gateway with its handler and a manual clock.
 pub(super) struct World {
     pub(super) gateway: Gateway,
     pub(super) handler: Arc<Scripted>,
@@ -201,7 +201,7 @@ impl World {
         World { gateway, handler, now: clock::now(), tasks: Vec::new() }
     }
 
-    /// A new session, before any namespace.
+    /// Opens a session that has not connected to a namespace.
     pub(super) fn open(&mut self) -> Sid {
         let known: Vec<Sid> = self.gateway.clients.iter().map(|(_, connection)| connection.sid).collect();
         let newcomer =
@@ -212,7 +212,7 @@ impl World {
         self.gateway.clients.iter().map(|(_, connection)| connection.sid).find(|sid| !known.contains(sid)).unwrap()
     }
 
-    /// A session whose socket in `/` has been greeted.
+    /// Opens a session and connects it to `/`.
     pub(super) fn connect(&mut self) -> Sid {
         let sid = self.open();
         self.post(&sid, "40");
@@ -221,7 +221,7 @@ impl World {
         sid
     }
 
-    /// Sends packets, divided as in a polling body.
+    /// Posts packets, separated as in a polling body.
     pub(super) fn post(&mut self, sid: &Sid, body: &str) {
         let (reply, started) = oneshot::channel();
         self.gateway.handle(message::Message::Http(message::HttpMessage::PostStarted { sid: *sid, reply }), self.now);
@@ -233,7 +233,7 @@ impl World {
         let _ = self.body(answer);
     }
 
-    /// What waits for a session; `None` if nothing does, and the poll stays open then.
+    /// Polls a session. Returns `None` if nothing is queued; the poll then stays open.
     pub(super) fn poll(&mut self, sid: &Sid) -> Option<String> {
         let (reply, answer) = oneshot::channel();
         self.gateway.handle(message::Message::Http(message::HttpMessage::Get { sid: *sid, reply }), self.now);
@@ -252,7 +252,7 @@ impl World {
         self.tasks.extend(self.gateway.turn(self.now));
     }
 
-    /// Says a word to whoever waits longest, and lets its future end.
+    /// Completes the oldest deferred result with `value`, and runs its future.
     pub(super) fn say(&mut self, word: Option<&'static str>) {
         let waiting = self.handler.waiting.lock().unwrap().pop_front().unwrap();
         match word {
@@ -473,7 +473,10 @@ fn what_a_program_has_open_for_a_connection_is_bounded_joins_of_joined_rooms_too
     let calls = world.handler.calls();
     assert_eq!((calls.len(), calls[1].as_str()), (2, "overloaded"));
     world.post(&sid, "421[\"room:join\",{\"room\":\"a\"}]");
-    assert!(world.poll(&sid).unwrap().starts_with("431[{\"ok\":true"), "what was answered is no longer open");
+    assert!(
+        world.poll(&sid).unwrap().starts_with("431[{\"ok\":true"),
+        "completed requests no longer count toward the limit"
+    );
 }
 
 #[test]
@@ -517,5 +520,5 @@ fn who_is_sent_away_hears_first_what_was_said() {
     assert_eq!(world.poll(&sid).unwrap(), "42[\"last\",1]\x1e41");
     assert_eq!(world.handler.calls()[1..], ["disconnect / Dismissed"]);
     world.post(&sid, "40");
-    assert!(world.poll(&sid).unwrap().starts_with("40{"), "the connection goes on");
+    assert!(world.poll(&sid).unwrap().starts_with("40{"), "the connection stays open");
 }

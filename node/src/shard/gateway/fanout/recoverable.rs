@@ -1,8 +1,9 @@
-//! Delivery to members whose clients can come back: each event ends with how far its member has got.
+//! Delivers room events to recoverable members. Each event carries a recovery token as its last argument.
 //!
-//! Invariants: a room's turn is put together once for all members that are equally far in equal rooms, and leaves in one write
-//! for each; a member's position moves with the event that takes it there, so a client that got one event of a turn and not the
-//! next says so; what comes for a session that is on its way back is held until it is there.
+//! Invariants:
+//! - A room's turn is encoded once for all members at the same positions, and each member receives it in one write.
+//! - Each event advances the token, so a client that received only part of a turn reports exactly that part.
+//! - Events for a session that is still recovering are buffered until the recovery completes.
 
 use std::collections::HashMap;
 
@@ -24,27 +25,27 @@ use crate::{
     util::conn_key::ConnKey,
 };
 
-/// One event of a turn.
+/// One event of a turn, prepared so that a recovery token can be appended.
 struct Said<'a> {
     spoken: &'a Spoken,
-    /// The position that it takes a member to.
+    /// The room hash and offset that the event advances a member to.
     at: Option<(u64, u64)>,
-    /// `None` = nothing is put behind its arguments.
+    /// `None` if no token can be appended to the payload.
     event: Option<OpenEvent>,
-    /// The notice of its position, if somebody asked for that.
+    /// The event's `room:position` notice, if any member requested positions.
     notice: Option<OpenEvent>,
 }
 
-/// A turn as those get it who were equally far.
+/// A turn encoded for members that started at the same positions, and their positions afterwards.
 struct Told {
     upto: Positions,
     frames: Bytes,
 }
 
-/// By how far members were.
+/// Encoded turns, by the positions that members had before the turn.
 type Made = HashMap<Positions, Told>;
 
-/// Events of a turn that one member does not get, rising.
+/// Ascending indexes of the turn's events that one member must not receive.
 type Skipped = SmallVec<[usize; 2]>;
 
 /// Delivers a room's queued events to its recoverable members.
@@ -93,7 +94,7 @@ pub(super) fn deliver(fanout: &mut Fanout<'_>, id: RoomId) {
             continue;
         }
         if let Err(error) = connection.send_frames(&frames) {
-            tracing::warn!(%error, "left out messages that their member could not have read");
+            tracing::warn!(%error, "skipped messages that cannot be encoded for the client's parser");
         }
         if connection.polls_too_slowly(queue_bytes) {
             clients.mark_broken(key, CloseReason::SlowConsumer);
@@ -120,7 +121,7 @@ fn exclusions(members: Members<'_>, room: &Room, turn: &[Spoken]) -> HashMap<Con
 }
 
 impl Said<'_> {
-    /// With a notice if somebody asked for `positions`.
+    /// Prepares an event, with a position notice if `positions` is set.
     fn new<'a>(room: &RoomKey, spoken: &'a Spoken, positions: Option<&Env>) -> Said<'a> {
         let at = spoken.at.map(|at| (place(room, at.lineage), at.n));
         let positions = positions.filter(|_| spoken.at.is_some() || spoken.volatile);
@@ -129,7 +130,7 @@ impl Said<'_> {
     }
 }
 
-/// What a member whose queue is full does not get.
+/// The events that a member with a full queue misses: `skipped` plus all volatile ones.
 fn and_volatile(skipped: &[usize], turn: &[Spoken]) -> Skipped {
     (0..turn.len()).filter(|at| turn[*at].volatile || skipped.binary_search(at).is_ok()).collect()
 }
@@ -138,7 +139,7 @@ fn given<'a>(said: &'a [Said<'a>], skipped: &'a [usize]) -> impl Iterator<Item =
     said.iter().enumerate().filter(|(at, _)| skipped.binary_search(at).is_err()).map(|(_, said)| said)
 }
 
-/// What a member gets of a turn, as all do for whom it is `made`; it is as far as that from then on.
+/// Returns a turn's frames for a session, reusing a cached encoding if possible, and advances the session's positions.
 fn frames_for<'a>(
     session: &mut Session,
     said: impl Iterator<Item = &'a Said<'a>>,
@@ -158,7 +159,7 @@ fn frames_for<'a>(
 fn put_together<'a>(said: impl Iterator<Item = &'a Said<'a>>, form: Form, positions: &mut Positions) -> Bytes {
     let mut frames = Vec::new();
     for Said { spoken, at, event, notice } in said {
-        // It says how far the client was before: it may be all that arrives.
+        // The notice carries the token from before the event, because the event itself may not arrive.
         let notice = notice.as_ref().filter(|_| form.positions).map(|notice| notice.with(&positions.to_token()));
         if let Some((place, n)) = *at {
             positions.advance(place, n);
@@ -169,7 +170,9 @@ fn put_together<'a>(said: impl Iterator<Item = &'a Said<'a>>, form: Form, positi
             Parser::Json => frames.extend_from_slice(&one),
             Parser::MsgPack | Parser::Old => match transcode(&one, form.parser) {
                 Ok(one) => frames.extend_from_slice(&one),
-                Err(error) => tracing::warn!(%error, "left out a message that its members could not have read"),
+                Err(error) => {
+                    tracing::warn!(%error, "skipped a message that cannot be encoded for the members' parser");
+                }
             },
         }
     }

@@ -1,4 +1,4 @@
-//! Tests of who is told to leave, and when.
+//! Tests of which connections are shed, and in which order.
 
 use std::time::Duration;
 
@@ -19,7 +19,7 @@ use crate::{
     util::clock,
 };
 
-/// A gateway with polling sessions, in the order in which they last said something.
+/// A gateway with polling sessions, the most recently active first.
 struct World {
     gateway: Gateway,
     keys: Vec<ConnKey>,
@@ -30,7 +30,7 @@ impl World {
     fn new(sessions: usize) -> World {
         let mut world = World { gateway: gateway_alone("", NoHandler).unwrap(), keys: Vec::new(), now: clock::now() };
         (0..sessions).for_each(|_| world.open());
-        // The first was heard last.
+        // The first session is the most recently active.
         for (second, key) in world.keys.iter().rev().enumerate() {
             world.gateway.clients.get_mut(*key).unwrap().heard = u32::try_from(second).unwrap();
         }
@@ -55,13 +55,13 @@ impl World {
         answer.now_or_never().unwrap().unwrap()
     }
 
-    /// Which were told, by number.
+    /// The indexes of the sessions that were shed.
     fn told(&self) -> Vec<usize> {
         let told = |key: &ConnKey| self.gateway.clients.get(*key).is_none_or(|connection| connection.told);
         self.keys.iter().enumerate().filter(|(_, key)| told(key)).map(|(number, _)| number).collect()
     }
 
-    /// The answer to a poll of a session, if there is one at once.
+    /// Polls a session, and returns the reply if it is immediate.
     fn poll(&mut self, number: usize) -> Option<PollReply> {
         let sid = self.gateway.clients.get(self.keys[number])?.sid;
         let (reply, mut answer) = oneshot::channel();
@@ -89,7 +89,7 @@ fn who_waits_for_an_answer_goes_when_it_has_it_or_when_all_must() {
     });
     assert_eq!(world.shed(3), Shed { told: 1, left: 2 });
     assert_eq!(world.told(), [0]);
-    assert_eq!(world.shed(3), Shed { told: 0, left: 2 }, "they are asked again, and are busy still");
+    assert_eq!(world.shed(3), Shed { told: 0, left: 2 }, "the remaining connections are still busy");
     world.gateway.pending.take(token);
     assert_eq!(world.shed(3), Shed { told: 1, left: 1 });
     assert_eq!(world.shed(usize::MAX), Shed { told: 1, left: 0 });
@@ -109,7 +109,7 @@ fn a_polling_client_hears_it_by_its_next_poll_and_gets_no_disconnect() {
     let mut world = World::new(1);
     world.shed(1);
     let (_, body) = world.poll(0).unwrap().into_word();
-    assert_eq!(body, "1", "the transport is closed, nothing else");
+    assert_eq!(body, "1", "only the transport is closed");
     assert!(world.gateway.clients.get(world.keys[0]).is_none());
 }
 

@@ -44,7 +44,7 @@ fn send_once(unicast: &mut Unicast<'_>, asker: &Asker, id: RoomId, spoken: &Spok
         return;
     }
     if positions && !is_excluded {
-        // The notice carries the previous offset, because the connection may fail before the event arrives.
+        // The notice carries the recovery token from before the event, because the event itself may not arrive.
         unicast.send_payload(asker, &epochs::position_notice(unicast.env, room, spoken.at));
     }
     if let (Some((place, n)), Some(session)) = (at, unicast.clients.recovery_mut(asker)) {
@@ -55,7 +55,8 @@ fn send_once(unicast: &mut Unicast<'_>, asker: &Asker, id: RoomId, spoken: &Spok
     }
 }
 
-/// What was missed, in the order of each room, and by time among them. Questions are left out: nobody waits for their answers.
+/// Merges the missed frames of several rooms by time, keeping each room's order. Broadcasts that expect an ack are not
+/// among them, since nothing waits for those acks any more.
 fn merged(missed: Vec<(RoomId, Vec<Arc<Frame>>)>) -> Vec<(RoomId, Spoken)> {
     let mut rooms: Vec<(RoomId, std::iter::Peekable<std::vec::IntoIter<Arc<Frame>>>)> =
         missed.into_iter().map(|(id, frames)| (id, frames.into_iter().peekable())).collect();

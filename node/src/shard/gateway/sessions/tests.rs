@@ -1,4 +1,4 @@
-//! Tests of sessions with a real WebSocket's bytes on a real socket.
+//! Tests of sessions with real WebSocket frames on real TCP sockets.
 
 use std::{
     io::Read,
@@ -18,7 +18,8 @@ use crate::{
     util::clock,
 };
 
-/// Both ends of a connection; the client's waits at most a second for bytes, the server's is known to take some.
+/// Returns both ends of a TCP connection. The server's end is writable, and the client's has a read timeout of one
+/// second.
 async fn pair() -> (Tcp, StdStream) {
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let client = StdStream::connect(listener.local_addr().unwrap()).unwrap();
@@ -30,7 +31,7 @@ async fn pair() -> (Tcp, StdStream) {
     (server, client)
 }
 
-/// A gateway with one session; the only one it will ever have.
+/// A gateway with exactly one session.
 struct World {
     gateway: Gateway,
     key: ConnKey,
@@ -63,7 +64,7 @@ impl World {
         World { gateway, key, sid, now }
     }
 
-    /// A WebSocket that wants to be the transport.
+    /// Opens a WebSocket as the candidate for an upgrade.
     async fn candidate(&mut self) -> (Rc<Line>, StdStream) {
         let (server, client) = pair().await;
         self.gateway.adopt_websocket(&self.sid, server, Bytes::new(), self.now);
@@ -84,20 +85,24 @@ impl World {
         answer
     }
 
-    /// Gives the client something to read.
+    /// Sends a message to the client.
     fn say(&mut self, text: &'static str) {
         self.gateway.clients.get_mut(self.key).unwrap().send(Message::Text(text.into()));
         self.gateway.clients.mark_dirty(self.key);
         self.gateway.turn(self.now);
     }
 
-    /// More than the kernel takes.
+    /// Queues more output than the kernel accepts, so that the connection lags.
     fn flood(&mut self) {
         let connection = self.gateway.clients.get_mut(self.key).unwrap();
         connection.wire.as_mut().unwrap().own().resize(6 << 20, b'x');
         self.gateway.clients.mark_dirty(self.key);
         self.gateway.turn(self.now);
-        assert_eq!(self.gateway.env.context.metrics.lagging_members.get(), 1, "it does not lag: nothing was tested");
+        assert_eq!(
+            self.gateway.env.context.metrics.lagging_members.get(),
+            1,
+            "the connection does not lag, so the test proves nothing"
+        );
     }
 
     fn is_open(&self) -> bool {
@@ -115,7 +120,7 @@ fn read(client: &mut StdStream, expected: &[u8]) {
     assert_eq!(got, expected);
 }
 
-/// Everything until the end.
+/// Reads until the end of the stream.
 fn read_all(client: &mut StdStream) -> Vec<u8> {
     let mut got = Vec::new();
     client.read_to_end(&mut got).unwrap();
@@ -135,7 +140,7 @@ async fn a_websocket_that_was_told_to_close_is_neither_heard_nor_read_any_more()
     let mut world = World::polling();
     let (first, mut client) = world.candidate().await;
     world.hear(&first, "4too early");
-    assert!(first.ended().now_or_never().is_some(), "its reader was not told");
+    assert!(first.ended().now_or_never().is_some(), "the reader task was not notified");
     assert_eq!(read_all(&mut client), [0x88, 0]);
     let (second, mut client) = world.candidate().await;
     world.hear(&first, "2probe");
@@ -170,7 +175,7 @@ async fn a_candidate_whose_peer_is_gone_costs_only_itself() {
     line.tcp().readable().await.unwrap();
     world.hear(&line, "2probe");
     world.gateway.turn(world.now);
-    assert!(world.is_open(), "the session went with its candidate");
+    assert!(world.is_open(), "the session was closed together with its upgrade candidate");
     assert_eq!(world.upgrades(UpgradeResult::Abandoned), 1);
 }
 
@@ -241,7 +246,7 @@ async fn bytes_count_as_sent_when_they_have_left() {
     world.gateway.close(world.key, CloseReason::ServerClose, world.now);
     world.gateway.turn(world.now);
     let read = read_all(&mut client).len() as u64;
-    assert!(read < 6 << 20, "the kernel took everything: nothing was tested");
+    assert!(read < 6 << 20, "the kernel accepted everything, so the test proves nothing");
     assert_eq!(world.gateway.env.context.metrics.bytes_sent.get(), read);
 }
 
@@ -250,7 +255,7 @@ async fn packets_that_found_no_client_close_their_session() {
     let mut world = World::polling();
     drop(world.poll());
     world.say("a");
-    assert!(!world.is_open(), "what comes next would follow a hole");
+    assert!(!world.is_open(), "the session stayed open after losing packets");
     assert_eq!(world.gateway.env.context.metrics.connections_closed.of(metrics::CloseReason::TransportError).get(), 1);
 
     let mut world = World::polling();
@@ -260,7 +265,7 @@ async fn packets_that_found_no_client_close_their_session() {
     world
         .gateway
         .handle(message::Message::Http(message::HttpMessage::GetAborted { sid: world.sid, lost: true }), world.now);
-    assert!(!world.is_open(), "what comes next would follow a hole");
+    assert!(!world.is_open(), "the session stayed open after losing packets");
 }
 
 #[tokio::test]

@@ -1,4 +1,4 @@
-//! How turns serve a crowd: real sessions with a socket in a room each, whose clients poll without HTTP.
+//! Tests of how turns serve many clients. Each is a real session with a socket in a room, and polls without HTTP.
 
 use super::*;
 use crate::{
@@ -13,7 +13,7 @@ const SETTINGS: &str = "limits.per_ip = 0\nlimits.per_ip_rate = 0";
 struct Crowd {
     gateway: Gateway,
     now: Instant,
-    /// Each with the poll that waits.
+    /// Each client's session id and pending poll.
     clients: Vec<(Sid, oneshot::Receiver<PollReply>)>,
 }
 

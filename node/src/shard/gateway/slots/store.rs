@@ -1,7 +1,10 @@
 //! This shard's writes to the store and its reads from it.
 //!
-//! Invariants: the store receives everything in the order of the slots' effects, so this turn's appends precede a read, a scan, a
-//! marker or a confirmation; the store never refuses an append, and the slots apply backpressure instead; nothing here waits.
+//! Invariants:
+//! - The store receives everything in the order of the slots' effects, so this turn's appends precede a read, a scan, a
+//!   deletion, a marker or a confirmation.
+//! - The store never refuses an append; the slots apply backpressure instead.
+//! - Nothing here waits.
 
 use std::sync::Arc;
 
@@ -86,7 +89,7 @@ impl StoreClient {
             let found = page.ok().map(|page| Found { frames: decode(page.records), more: page.more });
             mailbox.send(Message::Store(StoreMessage::Read { read, found }));
         });
-        started.inspect_err(|error| tracing::warn!(%error, "history was not read")).is_ok()
+        started.inspect_err(|error| tracing::warn!(%error, "failed to read history")).is_ok()
     }
 
     /// Starts reading one page of a slot's records. Returns `false` if the store refused it; no result arrives then.
@@ -98,18 +101,18 @@ impl StoreClient {
                 page.ok().map(|page| Scanned { frames: decode(page.records), next: page.next.map_or(0, u64::from) });
             mailbox.send(Message::Store(StoreMessage::Scanned { scan, scanned }));
         });
-        started.inspect_err(|error| tracing::warn!(%error, slot, "a slot was not read")).is_ok()
+        started.inspect_err(|error| tracing::warn!(%error, slot, "failed to scan a slot's history")).is_ok()
     }
 
     /// Deletes all records of a slot, including this turn's appends.
     pub(super) fn forget_slot(&mut self, slot: u16, tally: &mut Tally) {
         self.flush(tally);
         if let Err(error) = self.context.store.forget_slot(slot) {
-            tracing::error!(%error, slot, "history that does not hold any more was not forgotten");
+            tracing::error!(%error, slot, "failed to delete a slot's obsolete history");
         }
     }
 
-    /// Stores the marker of a slot, behind this turn's appends.
+    /// Stores a slot's marker after this turn's appends.
     pub(super) fn put_marker(&mut self, slot: u16, marker: Bytes, tally: &mut Tally) {
         self.flush(tally);
         if let Err(error) = self.context.store.put_marker(slot, marker) {
@@ -117,7 +120,7 @@ impl StoreClient {
         }
     }
 
-    /// Has the store report when all writes so far are durable.
+    /// Requests a confirmation from the store once all writes so far are durable.
     pub(super) fn confirm(&mut self, slot: u16, id: u64, tally: &mut Tally) {
         self.flush(tally);
         let mailbox = self.mailbox();

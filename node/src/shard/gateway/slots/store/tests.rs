@@ -1,4 +1,4 @@
-//! The order in which a shard's store hears of things, with a store in memory.
+//! Tests of the order in which a shard's operations reach the store, using an in-memory store.
 
 use mesh::{
     NodeId,
@@ -29,7 +29,7 @@ async fn a_slot_is_scanned_in_parts_with_what_was_appended_this_turn() {
     let slot = large(1).slot;
     assert!(store.scan(7, slot, 0, &mut Tally::default()));
     let (first, next) = answer(&mut inbox, 7).await.unwrap();
-    assert!(first.starts_with(&[1, 2]) && first.len() < 5 && next > 0, "{first:?} and more behind {next}");
+    assert!(first.starts_with(&[1, 2]) && first.len() < 5 && next > 0, "first page {first:?}, next cursor {next}");
     assert_eq!(scanned(&mut store, &mut inbox, slot).await, [1, 2, 3, 4, 5]);
 }
 
@@ -51,7 +51,7 @@ fn append(store: &mut StoreClient, frames: &[Frame]) {
     frames.iter().for_each(|frame| store.append(frame, frame.encode()));
 }
 
-/// The numbers of all frames of a slot, read to the end.
+/// Scans a slot to the end and returns the offsets of its frames.
 async fn scanned(store: &mut StoreClient, inbox: &mut mailbox::Receiver<Message>, slot: u16) -> Vec<u64> {
     let (mut all, mut after) = (Vec::new(), 0);
     for scan in 1..10 {
@@ -63,13 +63,13 @@ async fn scanned(store: &mut StoreClient, inbox: &mut mailbox::Receiver<Message>
             return all;
         }
     }
-    panic!("a scan does not end: {all:?}");
+    panic!("the scan does not end: {all:?}");
 }
 
-/// The numbers of one part, and where the next begins.
+/// Receives one page of a scan, and returns its offsets and the cursor of the next page.
 async fn answer(inbox: &mut mailbox::Receiver<Message>, asked: u64) -> Option<(Vec<u64>, u64)> {
     let Some(Message::Store(StoreMessage::Scanned { scan, scanned })) = inbox.recv().await.pop_front() else {
-        panic!("not an answer")
+        panic!("expected a scan reply")
     };
     assert_eq!(scan, asked);
     scanned.map(|Scanned { frames, next }| (frames.iter().map(|frame| frame.n).collect(), next))
