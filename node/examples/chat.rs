@@ -1,6 +1,7 @@
-//! A chat with a node embedded: who comes in says a name, sees what was said before, talks to all, to one, and takes polls.
+//! A chat server with an embedded node. A client connects with a name and receives recent messages. It can then send to
+//! everyone, whisper to one socket, or start a poll.
 //!
-//! Invariant: `starling`'s command line is here too, so that this program is configured and run like any node.
+//! The program uses `starling`'s command line, so it is configured and run like any node.
 
 use std::{process::ExitCode, time::Duration};
 
@@ -18,7 +19,7 @@ impl Handler for Chat {
     }
 
     fn on_connect(&self, socket: &mut Socket<'_>, _auth: Option<&str>) {
-        // The last things that were said, as the events they were; then what is said from now on.
+        // Replay the last 20 messages as ordinary events, then deliver live ones.
         let _ = socket.join(Join::new("lobby").last(20).replayed());
         let came = named(socket, "[]");
         let _ = socket.to("lobby").volatile().publish("came", &came);
@@ -27,11 +28,11 @@ impl Handler for Chat {
     fn on_event(&self, socket: &mut Socket<'_>, event: &Event<'_>, ack: Option<Ack>) -> Handled {
         let said = named(socket, &event.args().json);
         let done = match (event.name(), ack) {
-            // To the others in the room, and kept; the ack says where it stands in the history.
+            // Publish to the other members and store in history. The ack carries the message's position.
             ("say", ack) => socket.to("lobby").publish("said", &said).map(|place| place.answer(ack)),
-            // To the one socket whose id is the first argument.
+            // Send to the socket whose id is the first argument.
             ("whisper", _) => socket.to(event.first().unwrap_or("")).publish("whispered", &said).map(drop),
-            // Asks the others, and answers with what they said within a second.
+            // Broadcast with acks, and reply with the votes that arrive within one second.
             ("poll", Some(ack)) => socket.to("lobby").ask("vote", &said, Duration::from_secs(1), |socket, votes| {
                 let texts: Vec<&str> = votes.answers.iter().map(|vote| &*vote.json).collect();
                 let _ = socket.ack(ack, &Args::text(format!("[[{}],{}]", texts.join(","), votes.silent)));
@@ -47,7 +48,7 @@ impl Handler for Chat {
     }
 }
 
-/// What somebody said, with the name in front.
+/// Builds event arguments: the user's name, followed by the client's arguments.
 fn named(socket: &Socket<'_>, args: &str) -> Args {
     Args::text(format!("[{},{args}]", json!(socket.user())))
 }

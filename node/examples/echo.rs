@@ -1,8 +1,9 @@
-//! An echo server with a node embedded: what the official protocol test suites are run against, on 127.0.0.1:3000.
+//! An echo server with an embedded node on 127.0.0.1:3000. The official protocol test suites run against it.
 //!
-//! Invariants: with `--engine` it returns bare Engine.IO messages on `/engine.io/`; without, it speaks Socket.IO on `/`
-//! and `/custom`. One shard, since the suites expect requests on different TCP connections to be served as they were sent.
-//! `--large` and a port are for the WebSocket cases of Autobahn, which send 16 MiB at once and know no heartbeat.
+//! With `--engine` it echoes bare Engine.IO messages on `/engine.io/`. Otherwise it serves Socket.IO on `/` and
+//! `/custom`. It uses one shard, because the suites expect requests on different TCP connections to be served in the
+//! order sent. `--large` and a port number are for the Autobahn WebSocket cases, which send 16 MiB at once and do not
+//! answer heartbeats.
 
 use std::time::Duration;
 
@@ -12,7 +13,8 @@ use starling::{
     handler::{Ack, Admission, Args, Event, Handled, Handler, Handshake, Layer, Message, Refused, Socket},
 };
 
-/// Without a configuration file and on loopback this is development: every origin and every namespace is welcome.
+/// With no configuration file and a loopback address, the node runs in development mode and allows every origin and
+/// namespace.
 const SETTINGS: [(&str, &str); 6] = [
     ("STARLING_SERVER__SHARDS", "1"),
     ("STARLING_SOCKETIO__PING_INTERVAL", "300ms"),
@@ -29,7 +31,8 @@ impl Handler for Echo {
         self.0
     }
 
-    /// Not by `accepts`, whose refusal has a code: the suite compares this one byte by byte.
+    /// Refuses here instead of in `accepts`, whose refusal includes a code. The suite compares the refusal byte for
+    /// byte.
     fn admit(&self, client: &Handshake<'_>) -> Admission {
         match client.namespace {
             "/" | "/custom" => client.identity().into(),
@@ -38,7 +41,7 @@ impl Handler for Echo {
     }
 
     fn on_connect(&self, socket: &mut Socket<'_>, auth: Option<&str>) {
-        // What a client sent as JSON can be sent back.
+        // The client's `auth` is valid JSON, so it can be echoed as it is.
         let _ = socket.emit("auth", &Args::text(format!("[{}]", auth.unwrap_or("{}"))));
     }
 
@@ -68,7 +71,7 @@ fn main() -> anyhow::Result<()> {
     if std::env::args().any(|argument| argument == "--large") {
         config.socketio.max_payload = Size(17 << 20);
         config.limits.queue_bytes = Size(64 << 20);
-        // 4 MiB come in pieces of 64 bytes.
+        // Autobahn sends 4 MiB in fragments of 64 bytes.
         config.limits.fragments = 1 << 17;
         config.socketio.ping_interval = Duration::from_secs(600);
     }

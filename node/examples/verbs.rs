@@ -1,7 +1,7 @@
-//! Every verb a program has, each behind an event of its own: what `docs/reference/handler.md` shows and the end-to-end
-//! tests ask for.
+//! Demonstrates every operation of the handler API, each triggered by its own event. The handler reference and the
+//! end-to-end tests use it.
 //!
-//! Invariants: an arm is what a reader would write; what a test needs beyond that is not in it.
+//! Each match arm is written as an application would write it, without test-only code.
 
 use std::{process::ExitCode, thread, time::Duration};
 
@@ -15,9 +15,9 @@ use starling::{
 };
 use tokio::sync::oneshot;
 
-/// How long clients may take to answer.
+/// How long to wait for clients' acks.
 const PATIENCE: Duration = Duration::from_millis(500);
-/// And nodes.
+/// How long to wait for other nodes' replies.
 const WAIT: Duration = Duration::from_secs(2);
 
 struct Verbs;
@@ -135,13 +135,13 @@ impl Handler for Verbs {
     }
 }
 
-/// Something that only others know, and take their time to say.
+/// Simulates a slow authorization check in an external service.
 fn may_enter_vault() -> bool {
     thread::sleep(PATIENCE);
     true
 }
 
-/// What takes time, and answers then.
+/// Handles the events whose ack is sent after an asynchronous operation.
 fn with_ack(socket: &mut Socket<'_>, event: &Event<'_>, ack: Option<Ack>) -> Handled {
     let Some(ack) = ack else { return Handled::No(None) };
     let said = event.args();
@@ -182,7 +182,7 @@ fn with_ack(socket: &mut Socket<'_>, event: &Event<'_>, ack: Option<Ack>) -> Han
     told(started)
 }
 
-/// What is done with sockets wherever in the cluster they are.
+/// Handles the events that act on sockets across the cluster.
 fn everywhere(socket: &mut Socket<'_>, event: &Event<'_>, ack: Ack) -> Handled {
     let room: String = event.first().unwrap_or_default();
     let red = socket.to("red").echo();
@@ -211,15 +211,15 @@ fn everywhere(socket: &mut Socket<'_>, event: &Event<'_>, ack: Ack) -> Handled {
     told(ordered)
 }
 
-/// Arguments made of a JSON array.
+/// Builds event arguments from a JSON array.
 fn args(array: &serde_json::Value) -> Args {
     Args::text(array.to_string())
 }
 
-/// A mistake of this program is its developer's affair.
+/// Logs a failed emit. It is a bug in this program, so the client is not notified.
 fn told(done: Result<(), SayError>) -> Handled {
     if let Err(error) = done {
-        eprintln!("not said: {error}");
+        eprintln!("emit failed: {error}");
     }
     Handled::Yes
 }

@@ -69,38 +69,38 @@ use routes::CALLS;
 pub use serve::{Balancers, serve};
 pub use tap::TAPS_MAX;
 
-/// What the admin port answers from.
+/// The state shared by the handlers of the admin port.
 #[derive(Clone)]
 pub struct State {
     /// Health of this node.
     pub health: Arc<Health>,
-    /// Its numbers.
+    /// This node's metrics.
     pub metrics: Arc<Metrics>,
-    /// The way to sockets and rooms.
+    /// The handle for operations on sockets and rooms.
     pub node: Node,
     /// The cluster as this node sees it.
     pub cluster: Arc<dyn ClusterInfo>,
-    /// Who moves connections between nodes.
+    /// Moves connections between nodes.
     pub rebalance: Arc<dyn Rebalance>,
-    /// Who stops this node.
+    /// Starts and reports the graceful shutdown of this node.
     pub stop: Arc<dyn Stop>,
-    /// Who may call.
+    /// The API keys.
     pub keys: Arc<Keys>,
-    /// Places for those who read rooms: [`TAPS_MAX`].
+    /// Permits for concurrent room taps, [`TAPS_MAX`] in total.
     pub taps: Arc<Semaphore>,
-    /// Who knows what clients may.
+    /// Explains access decisions and revokes tokens.
     pub rights: Arc<dyn Rights>,
     /// Whether the listener is on loopback.
     pub loopback: bool,
-    /// Brings numbers up to date that nobody counts as they change; called before every scrape.
+    /// Updates the metrics that are sampled instead of counted. Called before every scrape.
     pub refresh: Arc<dyn Fn() + Send + Sync>,
-    /// Reads the monotonic clock; a value of the caller's clock module.
+    /// Reads the monotonic clock.
     pub now: fn() -> Instant,
 }
 
 type Shared = Arc<State>;
 
-/// The routes of the admin port.
+/// Builds the router of the admin port.
 fn router(state: State) -> Router {
     let state = Arc::new(state);
     let guarded = Router::new()
@@ -122,12 +122,12 @@ fn router(state: State) -> Router {
         .with_state(state)
 }
 
-/// The calls of the table.
+/// Builds a route for each entry of `CALLS`.
 fn api() -> Router<Shared> {
     let (mut router, bodies) = (Router::new(), body::Bodies::new());
     for call in CALLS {
         let bodies = bodies.clone();
-        // Every method of the table is one that can be routed.
+        // Every method in `CALLS` has a `MethodFilter`, so the fallback is never used.
         let method = MethodFilter::try_from(call.method.clone()).unwrap_or(MethodFilter::GET);
         let answer = move |Extract(state): Extract<Shared>, Extension(holder): Extension<Holder>, path, request| {
             call.answer(Caller { state, holder }, bodies, path, request)
@@ -171,5 +171,5 @@ async fn not_found(request: Request) -> Refusal {
 }
 
 async fn method_not_allowed(request: Request) -> Refusal {
-    Refusal::method_not_allowed(format!("{} is not answered here", request.method()))
+    Refusal::method_not_allowed(format!("method {} is not allowed for this path", request.method()))
 }

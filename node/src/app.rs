@@ -55,28 +55,28 @@ use start::{Begun, Ends, Node, Services, Serving};
 #[cfg(test)]
 pub(crate) use start::{gateway_alone, gateway_with_inbox, parts_alone};
 
-/// How often the admin thread shows that it lives and looks after the store.
+/// How often the admin thread sends a heartbeat and checks the store's status.
 const BEAT: Duration = Duration::from_secs(1);
 /// How long a node with seeds waits for its first peer before it serves alone.
 const JOIN_PATIENCE: Duration = Duration::from_secs(10);
-/// How long the application may take to hear the last of what happened here.
+/// How long shutdown waits for the remaining webhooks to be delivered.
 const TELL_PATIENCE: Duration = Duration::from_secs(5);
-/// How long a full queue of the store is waited for at a stop, and how often it is tried.
+/// The pause between retries while the store's queue is full at shutdown. `SAVE_ATTEMPTS` limits the retries.
 const KEEP_PAUSE: Duration = Duration::from_millis(20);
 const KEEP_ATTEMPTS: u32 = 250;
 
-/// Runs a node until SIGTERM or SIGINT. On SIGHUP a configuration that was loaded is read again.
+/// Runs a node until SIGTERM or SIGINT. On SIGHUP, a configuration that was loaded from sources is reloaded.
 ///
 /// # Errors
-/// It could not start, or not stop cleanly; the sentence says what to do.
+/// The node could not start, or could not stop cleanly. The message explains what to do.
 pub fn serve(config: impl Into<Loaded>) -> anyhow::Result<()> {
     serve_with(config, NoHandler)
 }
 
-/// Runs a node that `handler` is embedded in until SIGTERM or SIGINT.
+/// Runs a node with an embedded `handler` until SIGTERM or SIGINT.
 ///
 /// # Errors
-/// As [`serve`].
+/// As for [`serve`].
 pub fn serve_with(config: impl Into<Loaded>, handler: impl Handler) -> anyhow::Result<()> {
     let Loaded { config, origins, sources, .. } = config.into();
     let set_filter = start::log(&config.log)?;
@@ -97,9 +97,9 @@ pub fn serve_with(config: impl Into<Loaded>, handler: impl Handler) -> anyhow::R
     }
 }
 
-/// The cluster remembers this generation of the node, which is later than that of this process: a clock ran ahead, and the disk
-/// that knew of it was replaced. The node can start again above it. If that process is in fact running, the cluster then refuses
-/// this one as a duplicate.
+/// The cluster remembers a later generation of this node than the current process has. This happens when a clock ran
+/// ahead and the disk that recorded that generation was replaced. The node can restart with a higher generation. If the
+/// other process is in fact running, the cluster then refuses this one as a duplicate.
 #[derive(Debug, thiserror::Error)]
 #[error("the cluster remembers a later generation of this node: {0}")]
 struct GenerationBehind(u64);
@@ -112,7 +112,7 @@ async fn run(
     set_filter: SetFilter,
     earlier: u64,
 ) -> anyhow::Result<()> {
-    // A write beyond a file-size limit must be an error the store sees, not the end of the process.
+    // Handle SIGXFSZ, so that exceeding the file size limit gives the store an error instead of killing the process.
     let _file_size_signal = signal(SignalKind::from_raw(start::SIGXFSZ))?;
     let terminate = signal(SignalKind::terminate())?;
     let interrupt = signal(SignalKind::interrupt())?;
@@ -121,7 +121,8 @@ async fn run(
     let (context, services) = (node.context.clone(), node.services.clone());
     let configuration = Configuration::new(&context, services.api_keys.clone(), sources, set_filter);
     let (revocations, webhooks) = (Revocations(&context), services.webhooks.as_deref());
-    // The admin port answers from before the first client until after the last: that is when somebody looks.
+    // The admin port is served from before the first client until after the last, so startup and shutdown can be
+    // observed.
     tokio::select! {
         result = live(node) => result,
         () = serve_admin(&context, &services, admin) => Ok(()),
@@ -142,7 +143,7 @@ async fn run(
     }
 }
 
-/// Joins the cluster, serves clients until told to stop, and gives everything back.
+/// Joins the cluster, serves clients until shutdown is requested, then shuts down.
 async fn live(node: Node) -> anyhow::Result<()> {
     let (context, webhooks) = (node.context.clone(), node.services.webhooks.clone());
     tokio::select! {
@@ -155,12 +156,12 @@ async fn live(node: Node) -> anyhow::Result<()> {
     let Serving { shards, mesh, bridge, end, ended } = start::serve_clients(node)?;
     tokio::select! {
         () = context.departure.reaches(Urgency::Paced) => {}
-        () = ended.cancelled() => tracing::error!("a thread ended by itself; stopping"),
+        () = ended.cancelled() => tracing::error!("a thread exited unexpectedly; stopping"),
     }
     stop(&context, webhooks.as_deref(), &end, shards, mesh, bridge).await
 }
 
-/// The mesh ended before a client was served: another process is this node, for one.
+/// Cleans up when the mesh stopped before any client was served, for example because another process runs as this node.
 fn given_up(context: &Context, node: Node) -> anyhow::Result<()> {
     let closed = context.store.close().context("the store was not closed cleanly");
     let ended = node.mesh.map_or(Ok(()), join_mesh);
@@ -168,7 +169,7 @@ fn given_up(context: &Context, node: Node) -> anyhow::Result<()> {
     later.map_or(ended, |later| Err(GenerationBehind(later).into())).and(closed)
 }
 
-/// Asks for a stop at the first signal, and for a quicker one at each that follows. Never returns.
+/// Starts a graceful shutdown at the first signal and speeds it up at each further signal. Never returns.
 async fn listen_for_signals(mut terminate: Signal, mut interrupt: Signal, context: &Context) {
     loop {
         let signal = tokio::select! {
@@ -188,13 +189,13 @@ async fn beat(context: &Context) {
     }
 }
 
-/// Samples the metrics when they are asked for.
+/// Returns the callback that samples metrics before each scrape.
 fn refresh(context: Arc<Context>) -> Arc<dyn Fn() + Send + Sync> {
     let sampler = Mutex::new(Sampler::default());
     Arc::new(move || sampler.lock().unwrap_or_else(PoisonError::into_inner).sample(&context))
 }
 
-/// Stops a node whose admin port is asked to.
+/// Implements the drain endpoints of the admin port.
 struct Stop(Arc<Context>);
 
 impl api::Stop for Stop {
@@ -205,7 +206,7 @@ impl api::Stop for Stop {
 
     fn draining(&self) -> DrainReport {
         let report = self.0.departure.report();
-        // It may have been asked for this moment.
+        // The drain may have been requested so recently that the report does not show it yet.
         let begun = report.state == DrainState::Serving && self.0.departure.urgency() > Urgency::None;
         if begun { DrainReport { state: DrainState::Announced, ..report } } else { report }
     }
@@ -233,7 +234,7 @@ async fn serve_admin(context: &Arc<Context>, services: &Services, listener: toki
     api::serve(listener, state, balancers).await;
 }
 
-/// Gives everything back in the reverse order of the start.
+/// Shuts the node down, in the reverse order of startup.
 async fn stop(
     context: &Arc<Context>,
     webhooks: Option<&Webhooks>,
@@ -247,7 +248,7 @@ async fn stop(
     let kept = join_shards(shards);
     end.bridge.cancel();
     if bridge.is_some_and(|bridge| bridge.join().is_err()) {
-        tracing::error!("the bridge ended by a panic");
+        tracing::error!("the bridge thread panicked");
     }
     if let Some(webhooks) = webhooks {
         webhooks.finish(TELL_PATIENCE).await;
@@ -257,7 +258,7 @@ async fn stop(
     }
     end.mesh.cancel();
     let left = mesh.map_or(Ok(()), join_mesh);
-    // Whatever went wrong above, what was acknowledged is written.
+    // Flush acknowledged messages even if an earlier step failed.
     let stored = match kept {
         Ok(kept) => keep(context, kept).await,
         Err(error) => Err(error),
@@ -274,7 +275,7 @@ fn join_shards(shards: Vec<JoinHandle<std::io::Result<Kept>>>) -> anyhow::Result
     for shard in shards {
         match shard.join() {
             Ok(slots) => kept.extend(slots.context("a shard failed")?),
-            Err(_) => anyhow::bail!("a shard ended by a panic; history since then may be missing"),
+            Err(_) => anyhow::bail!("a shard panicked; recent history may be missing"),
         }
     }
     Ok(kept)
@@ -283,18 +284,18 @@ fn join_shards(shards: Vec<JoinHandle<std::io::Result<Kept>>>) -> anyhow::Result
 fn join_mesh(thread: JoinHandle<anyhow::Result<()>>) -> anyhow::Result<()> {
     match thread.join() {
         Ok(result) => result.context("the mesh failed"),
-        Err(_) => anyhow::bail!("the mesh thread ended by a panic"),
+        Err(_) => anyhow::bail!("the mesh thread panicked"),
     }
 }
 
-/// Writes down where every slot stands. The store's queue may be full for a commit or two.
+/// Saves the state of every slot. Retries while the store's queue is full, which may last for a commit or two.
 async fn keep(context: &Context, kept: Kept) -> anyhow::Result<()> {
     for (slot, value) in kept {
         let mut attempts = 0;
         while let Err(error) = context.store.put_meta(slot, value.clone()) {
             attempts += 1;
             if error != AppendError::QueueFull || attempts > KEEP_ATTEMPTS {
-                return Err(error).context("the state of a slot was not kept");
+                return Err(error).context("the state of a slot was not kept: writing it to the store failed");
             }
             sleep(KEEP_PAUSE).await;
         }
@@ -302,7 +303,7 @@ async fn keep(context: &Context, kept: Kept) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Waits until this node is part of its cluster, or long enough.
+/// Waits until this node has joined its cluster, or `JOIN_TIMEOUT` has passed.
 async fn joined(context: &Context) {
     if context.settings().config.cluster.seeds.is_empty() {
         context.health.set(Fact::Joined, true);

@@ -1,4 +1,4 @@
-//! The hot path's calls whose instructions `cargo xtask instructions` counts and which `cargo xtask micro` times.
+//! Hot-path workloads. `cargo xtask instructions` counts their instructions, and `cargo xtask micro` times them.
 
 use std::io::{ErrorKind, Read as _};
 
@@ -18,7 +18,7 @@ const OUTBOXES: u32 = 100;
 
 fn fan_out_to_a_hundred() -> impl FnMut() {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_io().build().unwrap();
-    // One connection stands for all: what the kernel does is not counted, but it is timed.
+    // All outboxes share one connection. Kernel work is timed, but its instructions are not counted.
     let (tcp, far) = runtime.block_on(async { Tcp::pair() }).unwrap();
     let mut far = far.into_std().unwrap();
     let mut rooms = Rooms::new(1 << 20);
@@ -45,7 +45,7 @@ fn fan_out_to_a_hundred() -> impl FnMut() {
     }
 }
 
-/// Makes the call as often as `COUNTED_CALLS` says.
+/// Repeats the call `COUNTED_CALLS` times.
 fn repeat(mut call: impl FnMut()) {
     (0..std::env::var("COUNTED_CALLS").ok().and_then(|calls| calls.parse().ok()).unwrap_or(1)).for_each(|_| call());
 }

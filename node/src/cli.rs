@@ -41,23 +41,23 @@ use clap::{Args, CommandFactory, Parser, Subcommand};
 use self::admin_client::AskArgs;
 use crate::config::{Loaded, Problem, check_path};
 
-/// What runs a node: returns when the node has stopped, an error if it could not start or had to give up.
+/// Runs a node until it stops. Returns an error if the node could not start or failed.
 pub type Serve = fn(Loaded) -> Result<(), anyhow::Error>;
 
-/// How a command ended (interface.md 3).
+/// The exit code of a command.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Exit {
-    /// It did what it was asked to.
+    /// The command succeeded.
     Ok = 0,
-    /// It failed.
+    /// The command failed.
     Failed = 1,
-    /// It was called wrongly.
+    /// The arguments are invalid.
     Usage = 2,
     /// The node could not be reached.
     Unreachable = 3,
-    /// The node answered that something is wrong.
+    /// The node reported a problem.
     Unhealthy = 4,
-    /// The configuration is bad or unsafe.
+    /// The configuration is invalid or unsafe.
     BadConfig = 78,
 }
 
@@ -83,49 +83,49 @@ enum Command {
     Serve(ServeArgs),
     /// Run a cluster of several nodes on this machine, with a demo page that can kill them.
     Dev(DevArgs),
-    /// Look at the configuration.
+    /// Check, print or create the configuration.
     #[command(subcommand)]
     Config(ConfigCommand),
-    /// Ask a running node how the cluster is; exits 0 if healthy, 4 if not, 3 if nobody answers.
+    /// Show the cluster's health; exits 0 if healthy, 4 if not, 3 if the node is unreachable.
     Status(StatusArgs),
-    /// Watch the cluster: nodes, rates, links, the largest rooms, and what is wrong. Press q to leave.
+    /// Watch the cluster: nodes, rates, links, the largest rooms and problems. Press q to quit.
     Top(top::TopArgs),
-    /// Ask a running node who orders a room, who holds its second copy and who votes on it; or whether a client may use it, and why.
+    /// Show a room's owner, replica and witness, or whether a client may use the room and which rule decides.
     Explain(ExplainArgs),
     /// Publish an event to a room, on all nodes.
     Publish(publish::PublishArgs),
-    /// Print what is said in a room, as it is said.
+    /// Print a room's events as they are published.
     Tap(tap::TapArgs),
     /// List the rooms that have members.
     Rooms(rooms::RoomsArgs),
     /// List sockets.
     Sockets(sockets::SocketsArgs),
-    /// Stop a running node as SIGTERM does: its clients are sent elsewhere at a pace, its slots handed over.
+    /// Stop a running node gracefully, as SIGTERM does: disconnect its clients gradually and hand over its slots.
     Drain(DrainArgs),
-    /// Move connections from nodes that have more than their share to the others, after nodes were added.
+    /// Move connections from overloaded nodes to the others, for example after adding nodes.
     Rebalance(RebalanceArgs),
-    /// Check whether this machine can run the node that the configuration describes; exits 1 if not.
+    /// Check whether this machine can run the configured node; exits 1 if not.
     Doctor(DoctorArgs),
-    /// Save or bring back the stored history of a node that is not running.
+    /// Export or import the stored history of a stopped node.
     #[command(subcommand)]
     History(HistoryCommand),
-    /// Make tokens for clients, and look into them.
+    /// Create and inspect client tokens.
     #[command(subcommand)]
     Token(token::TokenCommand),
-    /// Print a script that completes commands and flags in a shell.
+    /// Print a shell completion script.
     Completions {
-        /// Which shell.
+        /// The shell to generate the script for.
         shell: clap_complete::Shell,
     },
     /// Print the version.
     Version {
-        /// Print it as JSON.
+        /// Print the version as JSON.
         #[arg(long)]
         json: bool,
     },
 }
 
-/// The flags of `serve`; each wins over the environment and the file.
+/// The flags of `serve`. Each overrides the environment and the file.
 #[derive(Debug, Default, Args)]
 struct ServeArgs {
     /// Configuration file (TOML).
@@ -137,10 +137,10 @@ struct ServeArgs {
     /// Admin port [server.admin_listen].
     #[arg(long, value_name = "ADDR")]
     admin_listen: Option<String>,
-    /// UDP address for the other nodes [cluster.mesh_listen].
+    /// UDP address for traffic between nodes [cluster.mesh_listen].
     #[arg(long, value_name = "ADDR")]
     mesh_listen: Option<String>,
-    /// Address the other nodes are told to use [cluster.advertise].
+    /// Address at which other nodes reach this node [cluster.advertise].
     #[arg(long, value_name = "ADDR")]
     advertise: Option<String>,
     /// Name of this node; a trailing -N is its ordinal [cluster.node].
@@ -155,26 +155,26 @@ struct ServeArgs {
     /// Directory of the store [store.dir].
     #[arg(long, value_name = "DIR")]
     data_dir: Option<String>,
-    /// File with the secret of the cluster [cluster.key_file].
+    /// File with the cluster key [cluster.key_file].
     #[arg(long, value_name = "FILE")]
     cluster_key_file: Option<String>,
     /// Threads that serve clients [server.shards].
     #[arg(long, value_name = "N")]
     shards: Option<String>,
-    /// Format of the log, text or json [log.format].
+    /// Log format, text or json [log.format].
     #[arg(long, value_name = "FORMAT")]
     log: Option<String>,
 }
 
 #[derive(Debug, Args)]
 struct DevArgs {
-    /// How many nodes.
+    /// Number of nodes.
     #[arg(long, value_name = "N", default_value_t = 3, value_parser = clap::value_parser!(u16).range(1..=20))]
     nodes: u16,
     /// Client port of the first node; admin is +1, mesh +2, the demo +3, the next node +10.
     #[arg(long, value_name = "PORT", default_value_t = 3000, value_parser = clap::value_parser!(u16).range(1..=65_000))]
     port: u16,
-    /// Where the nodes keep their data.
+    /// Directory for the nodes' data.
     #[arg(long, value_name = "DIR", default_value = "./starling-data/dev", value_parser = directory())]
     data_dir: PathBuf,
 }
@@ -189,12 +189,12 @@ enum ConfigCommand {
         #[command(flatten)]
         serve: ServeArgs,
     },
-    /// Print the configuration in force.
+    /// Print the effective configuration.
     Show {
-        /// Say where each value came from.
+        /// Show where each value came from.
         #[arg(long)]
         origin: bool,
-        /// Print it as JSON, with origins.
+        /// Print the configuration as JSON, with origins.
         #[arg(long)]
         json: bool,
         #[command(flatten)]
@@ -202,12 +202,12 @@ enum ConfigCommand {
     },
     /// Write an example file with every key, to FILE or to standard output.
     Init {
-        /// File to create; an existing one is left alone.
+        /// File to create; an existing file is not overwritten.
         file: Option<PathBuf>,
     },
-    /// Print every environment variable that is configuration.
+    /// List the environment variables that set configuration keys.
     Env {
-        /// Print them as JSON.
+        /// Print the list as JSON.
         #[arg(long)]
         json: bool,
     },
@@ -224,14 +224,14 @@ struct DoctorArgs {
 
 #[derive(Debug, Subcommand)]
 enum HistoryCommand {
-    /// Write everything that a data directory holds, as lines of JSON.
+    /// Write all history in a data directory as JSON Lines.
     Export {
         /// File to create; standard output if left out.
         file: Option<PathBuf>,
         #[command(flatten)]
         dir: HistoryArgs,
     },
-    /// Bring what `export` wrote into a data directory: all of it, or nothing.
+    /// Load a file written by `export` into a data directory, all or nothing.
     Import {
         /// File that `export` wrote.
         file: PathBuf,
@@ -245,7 +245,7 @@ struct HistoryArgs {
     /// Data directory of the node [store.dir].
     #[arg(long, value_name = "DIR", default_value = "./starling-data", value_parser = directory())]
     data_dir: PathBuf,
-    /// Print what was done as JSON.
+    /// Print the summary as JSON.
     #[arg(long)]
     json: bool,
 }
@@ -258,10 +258,10 @@ struct StatusArgs {
 
 #[derive(Debug, Args)]
 struct DrainArgs {
-    /// Close what is left at once.
+    /// Close the remaining connections immediately.
     #[arg(long)]
     now: bool,
-    /// Wait until the node has ended, and say every second how far it is.
+    /// Wait until the node has exited, and print progress every second.
     #[arg(long)]
     wait: bool,
     #[command(flatten)]
@@ -270,22 +270,22 @@ struct DrainArgs {
 
 #[derive(Debug, Args)]
 struct RebalanceArgs {
-    /// Connections to move at most, over all nodes; by default what each has above the mean.
+    /// Maximum connections to move across all nodes; by default each node's excess over the mean.
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u64).range(1..))]
     limit: Option<u64>,
-    /// Seconds over which they are moved; by default the drain window of the asked node.
+    /// Seconds over which to move them; by default the drain window of the contacted node.
     #[arg(long, value_name = "SECONDS", value_parser = clap::value_parser!(u32).range(0..=3600))]
     over: Option<u32>,
-    /// Only say what would be done.
+    /// Print the plan without moving connections.
     #[arg(long, conflicts_with_all = ["stop", "look"])]
     dry_run: bool,
-    /// End what goes on.
+    /// Stop a running rebalance.
     #[arg(long, conflicts_with = "look")]
     stop: bool,
-    /// Only say how it stands.
+    /// Print the progress without starting a rebalance.
     #[arg(long)]
     look: bool,
-    /// Wait until nothing moves any more, and say every second how it stands.
+    /// Wait until the rebalance has ended, and print progress every second.
     #[arg(long)]
     wait: bool,
     #[command(flatten)]
@@ -296,7 +296,7 @@ struct RebalanceArgs {
 struct ExplainArgs {
     /// The room.
     room: String,
-    /// Its namespace.
+    /// The room's namespace.
     #[arg(long, value_name = "NAME", default_value = "/")]
     namespace: String,
     #[command(flatten)]
@@ -305,7 +305,7 @@ struct ExplainArgs {
     ask: AskArgs,
 }
 
-/// Does what the command line of this process says. Usage errors end the process with code 2.
+/// Runs the command given on this process's command line. Usage errors exit with code 2.
 pub fn run(serve: Serve) -> ExitCode {
     let cli = Cli::parse();
     match cli.command.unwrap_or(Command::Serve(cli.serve)) {
@@ -362,7 +362,7 @@ fn run_serve(arguments: &ServeArgs, serve: Serve) -> Exit {
     }
 }
 
-/// Prints problems of the configuration, one line each.
+/// Prints configuration problems, one per line.
 fn report(problems: &[Problem]) -> Exit {
     for problem in problems {
         complain(problem);
@@ -370,7 +370,7 @@ fn report(problems: &[Problem]) -> Exit {
     Exit::BadConfig
 }
 
-/// Writes a line to standard output; a reader that went away is no error of ours.
+/// Writes a line to standard output. A closed pipe is ignored.
 fn say(line: impl Display) {
     let _ = writeln!(std::io::stdout().lock(), "{line}");
 }

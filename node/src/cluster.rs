@@ -43,17 +43,17 @@ pub(crate) mod rebalance;
 pub(crate) use changes::changes;
 pub(crate) use load::load;
 
-/// How long a peer may take to tell its figures.
+/// How long a peer has to reply to a status request.
 const FIGURES_TIMEOUT: Duration = Duration::from_millis(500);
 
-/// This node's own figures.
+/// This node's connection count, slot counts and version.
 pub(crate) fn figures(context: &Context) -> Figures {
     let connections = context.open_connections() as u64;
     let slots = context.mesh.as_ref().map_or(u64::from(SLOTS), |mesh| u64::from(slots(&mesh.view(), context.node)));
     Figures { connections, slots, open: open(&context.metrics), version: env!("CARGO_PKG_VERSION").to_owned() }
 }
 
-/// What the shards counted of their slots, at most about a second ago.
+/// The slot counts by role, which the shards update about once per second.
 fn open(metrics: &metrics::Metrics) -> OpenSlots {
     let count = |gauge: &Gauge| u32::try_from(gauge.get()).unwrap_or(0);
     OpenSlots {
@@ -65,13 +65,13 @@ fn open(metrics: &metrics::Metrics) -> OpenSlots {
     }
 }
 
-/// See the module.
+/// Implements the admin port's cluster reports and rebalancing.
 pub(crate) struct Cluster {
     context: Arc<Context>,
 }
 
 impl Cluster {
-    /// Tells about the cluster `context` is part of.
+    /// Creates the reporter for the node of `context`.
     pub(crate) fn new(context: Arc<Context>) -> Cluster {
         Cluster { context }
     }
@@ -102,7 +102,7 @@ impl Cluster {
         let view = mesh.view();
         let mut asked = Vec::new();
         for member in view.members.iter().chain(&view.outside) {
-            // All are asked before the first answer is awaited, so the slowest alone decides how long this takes.
+            // Send all requests before awaiting a reply, so that the total time is that of the slowest node.
             let ask = |request: Request<'_>| mesh.request(member.node, request.encode(), FIGURES_TIMEOUT);
             let is_other = member.node != self.context.node;
             asked.push((member, is_other.then(|| (ask(Request::Figures), ask(Request::Load)))));
@@ -142,7 +142,7 @@ impl Cluster {
     }
 }
 
-/// The member with what it told about itself.
+/// Adds the statistics that a member reported, if it replied.
 fn heard(member: MemberReport, figures: Option<Figures>) -> MemberReport {
     let Some(Figures { connections, open, version, .. }) = figures else { return member };
     let OpenSlots { owned, in_sync: replica, syncing, witness, single_copy } = open;
@@ -183,8 +183,7 @@ fn links(mesh: &Mesh, view: &View) -> Vec<LinkReport> {
     mesh.links().into_iter().map(report).collect()
 }
 
-/// A link is not up because nobody has closed it: one to a node that does not answer carries nothing, and ends by itself only
-/// when its silence has lasted.
+/// Reports a link to a suspect or down node as down, because such a link stays open until its idle timeout.
 fn link_state(view: &View, link: &mesh::LinkInfo) -> LinkState {
     let mut members = view.members.iter().chain(&view.outside);
     let state = members.find(|member| member.node == link.node).map(|member| member.state);
@@ -204,7 +203,8 @@ fn member_state(state: mesh::MemberState) -> MemberState {
     }
 }
 
-/// Counters of links, which start again with every new link, turned into ones that only rise.
+/// Samples metrics at scrape time. It keeps the previous values in order to turn per-link counters, which restart with
+/// each link, into monotonic counters.
 #[derive(Debug, Default)]
 pub(crate) struct Sampler {
     seen: std::collections::BTreeMap<NodeId, [mesh::LaneInfo; LANES as usize]>,
@@ -212,13 +212,13 @@ pub(crate) struct Sampler {
     store_stalls: u64,
     mesh: mesh::Stats,
     udp_drops: u64,
-    /// Version of the last view.
+    /// The version of the last membership view.
     view: u64,
     threads: threads::Seen,
 }
 
 impl Sampler {
-    /// Brings the metrics up to date that nobody counts as they change. Call before every scrape.
+    /// Updates the metrics that are sampled instead of counted. Call before every scrape.
     pub(crate) fn sample(&mut self, context: &Context) {
         let metrics = &context.metrics;
         let bytes = |bytes: u64| i64::try_from(bytes).unwrap_or(i64::MAX);
@@ -266,7 +266,7 @@ impl Sampler {
         metrics.mesh_reconnects.inc_by(now.links_down - before.links_down);
         metrics.gossip_probe_failures.inc_by(now.probes_failed - before.probes_failed);
         metrics.mesh_udp_receive_buffer_bytes.set(i64::try_from(now.receive_buffer).unwrap_or(i64::MAX));
-        // It falls if the table could not be read once; what was counted stays.
+        // The value drops if the kernel's UDP table could not be read. Keep the highest value seen.
         let drops = process::udp_drops(mesh.address().port());
         metrics.mesh_udp_drops.inc_by(drops.saturating_sub(self.udp_drops));
         self.udp_drops = self.udp_drops.max(drops);
@@ -298,7 +298,7 @@ impl Sampler {
         for link in &links {
             let before = self.seen.insert(link.node, link.lanes).unwrap_or_default();
             for ((now, before), lane) in link.lanes.iter().zip(&before).zip(Lane::ALL) {
-                // A number that fell belongs to a new link, which began at zero.
+                // A value that decreased belongs to a new link, which started at zero.
                 let rise = |figure: fn(&mesh::LaneInfo) -> u64| {
                     figure(now).checked_sub(figure(before)).unwrap_or_else(|| figure(now))
                 };

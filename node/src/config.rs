@@ -66,10 +66,11 @@ pub use source::{Facts, File, Flag, Sources};
 pub(crate) use value::check_path;
 pub use value::{LogFormat, Minority, Networks, Raw, Size, StoreKind, Transports};
 
-/// Everything a node needs to know before it starts.
+/// The complete configuration of a node.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Config {
-    /// True without a configuration file while clients are served on loopback only: the defaults then favour trying out.
+    /// Development mode, with permissive defaults: there is no configuration file, and clients are served on loopback
+    /// only.
     pub development: bool,
     /// `[server]`
     pub server: Server,
@@ -93,17 +94,17 @@ pub struct Config {
     pub drain: Drain,
     /// `[log]`
     pub log: Log,
-    /// Every `[[namespace]]`, in the order of the file. Empty exactly in development: then every one exists and allows
+    /// Every `[[namespace]]`, in file order. Empty only in development mode, where every namespace exists and allows
     /// everything.
     pub namespaces: Vec<Namespace>,
 }
 
-/// `[server]`: listeners, threads and who may call from a browser.
+/// `[server]`: listeners, threads and allowed browser origins.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Server {
     /// Address of the client port.
     pub listen: SocketAddr,
-    /// Address of the admin port. On a non-loopback address only probes and metrics answer those without a key.
+    /// Address of the admin port. On a non-loopback address, only probes and metrics are served without an API key.
     pub admin_listen: SocketAddr,
     /// Whether `/` serves the demo chat page.
     pub demo: bool,
@@ -111,9 +112,9 @@ pub struct Server {
     pub health_path: Option<String>,
     /// Origins of other sites whose pages may connect.
     pub allowed_origins: Origins,
-    /// Networks whose `X-Forwarded-*` headers are believed.
+    /// Networks whose `X-Forwarded-*` headers are trusted.
     pub trusted_proxies: Networks,
-    /// Whether connections from these networks begin with a PROXY protocol header.
+    /// Whether connections from `trusted_proxies` begin with a PROXY protocol header.
     pub proxy_protocol: bool,
     /// Number of shard threads, 1–64.
     pub shards: usize,
@@ -121,29 +122,29 @@ pub struct Server {
     pub tls: TlsFiles,
 }
 
-/// `server.tls`: where the certificate of the client port is. Both files or none.
+/// `server.tls`: the certificate files of the client port. Set both or neither.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct TlsFiles {
     /// PEM file with the certificate chain.
     pub cert: Option<PathBuf>,
-    /// PEM file with its private key.
+    /// PEM file with the certificate's private key.
     pub key: Option<PathBuf>,
 }
 
-/// `[socketio]`: the wire as clients see it (protocol.md 1–7).
+/// `[socketio]`: protocol settings that clients see.
 #[derive(Clone, Debug, PartialEq)]
 pub struct SocketIo {
-    /// Path of every request; begins and ends with `/`. Clients may leave out the last slash.
+    /// URL path of Socket.IO requests; begins and ends with `/`. Clients may omit the last slash.
     pub path: String,
     /// Time between a pong and the next ping.
     pub ping_interval: Duration,
-    /// How long a pong may take.
+    /// How long the node waits for a pong.
     pub ping_timeout: Duration,
-    /// How long a WebSocket may probe before it is given up.
+    /// How long a WebSocket upgrade may take before it is abandoned.
     pub upgrade_timeout: Duration,
-    /// How long a connection may live without a namespace.
+    /// How long a connection may stay open without joining a namespace.
     pub connect_timeout: Duration,
-    /// Largest message in bytes, all attachments counted.
+    /// Largest message in bytes, including all attachments.
     pub max_payload: Size,
     /// Transports that are offered.
     pub transports: Transports,
@@ -155,7 +156,7 @@ pub struct SocketIo {
     pub serve_client: bool,
 }
 
-/// `[cluster]`: who this node is and whom it joins.
+/// `[cluster]`: this node's identity and how it finds the other nodes.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Cluster {
     /// Name of this node, unique in the cluster.
@@ -164,80 +165,80 @@ pub struct Cluster {
     pub ordinal: u16,
     /// UDP address of the mesh.
     pub mesh_listen: SocketAddr,
-    /// Address that peers are told to dial, when it differs from `mesh_listen`.
+    /// Address that peers dial, if it differs from `mesh_listen`.
     pub advertise: Option<SocketAddr>,
-    /// `HOST:PORT` of nodes to join; names are resolved again and again.
+    /// `HOST:PORT` of nodes to join. Host names are resolved again periodically.
     pub seeds: Vec<String>,
-    /// File with the secret all nodes share. The mesh runs exactly when it is set.
+    /// File with the key that all nodes share. The mesh runs only if this is set.
     pub key_file: Option<PathBuf>,
-    /// How long members of a node that cannot be reached stay present.
+    /// How long the room members of an unreachable node stay listed in presence.
     pub presence_ghost: Duration,
-    /// What this node does with publishes to a room that a larger part of the cluster may go on with.
+    /// How this node handles publishes during a partition, for rooms that a larger part of the cluster may still serve.
     pub minority: Minority,
 }
 
 /// `[store]`: recent history on disk or in memory.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Store {
-    /// Where history lives.
+    /// The storage backend for history.
     pub kind: StoreKind,
     /// Directory of the embedded store and of this node's identity.
     pub dir: PathBuf,
-    /// Budget of live payload bytes; the oldest history goes first.
+    /// Limit on live payload bytes. The oldest history is evicted first.
     pub max_bytes: Size,
-    /// What each room keeps.
+    /// Default history retention per room.
     pub history: History,
 }
 
-/// `store.history`: what each room keeps; whichever bound is reached first counts.
+/// `store.history`: history retention per room. Both limits apply.
 #[derive(Clone, Debug, PartialEq)]
 pub struct History {
-    /// Newest messages kept per room.
+    /// Maximum number of messages retained per room.
     pub size: usize,
-    /// Oldest age kept.
+    /// Maximum age of a retained message.
     pub ttl: Duration,
 }
 
-/// `[drain]`: how a stop goes.
+/// `[drain]`: graceful shutdown.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Drain {
-    /// Time between readiness off and the first connection that is refused or closed.
+    /// Time between failing the readiness probe and refusing or closing the first connection.
     pub delay: Duration,
     /// Time over which open connections are closed, evenly.
     pub window: Duration,
     /// How long the handover of slots may make no progress before the node stops waiting for it.
     pub handover: Duration,
-    /// How long the supervisor waits before it kills a stopping node; zero = not known. The handover may continue until
+    /// How long the supervisor waits before it kills a stopping node; zero if unknown. The handover may continue until
     /// shortly before this time, and the node then exits with an error.
     pub grace: Duration,
 }
 
-/// `[log]`: what is written to standard error.
+/// `[log]`: logging to standard error.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Log {
-    /// Lines for people or for machines.
+    /// Text or JSON lines.
     pub format: LogFormat,
     /// Level, or directives such as `info,mesh=debug`.
     pub filter: String,
 }
 
 impl Config {
-    /// Whether this node runs the mesh: exactly when it has a cluster key.
+    /// Whether this node runs the mesh, which it does if it has a cluster key.
     pub fn is_clustered(&self) -> bool {
         self.cluster.key_file.is_some()
     }
 }
 
-/// A checked configuration and where each of its values came from.
+/// A validated configuration and the origin of each value.
 #[derive(Clone, Debug)]
 pub struct Loaded {
-    /// The values.
+    /// The configuration values.
     pub config: Config,
-    /// Origin by path of key, rows of repeated tables counted (`namespace[0].name`); what is absent has its default.
+    /// The origin of each value by key path, such as `namespace[0].name`. Keys that are absent have their default.
     pub origins: BTreeMap<String, Origin>,
-    /// What a node can start with, but should not.
+    /// Problems that do not prevent the node from starting.
     pub warnings: Vec<Problem>,
-    /// What it was made from, to be read again while the node runs; `None` = a program made it, and it stays.
+    /// The sources to read again on reload. `None` if a program built the configuration, which is then never reloaded.
     pub sources: Option<Sources>,
 }
 
@@ -247,11 +248,11 @@ impl From<Config> for Loaded {
     }
 }
 
-/// Reads and checks a configuration. Pure: all that is looked at besides `sources` are the files of keys that they name.
+/// Reads and validates a configuration. The only inputs are `sources` and the key files that they name.
 ///
 /// # Errors
-/// Every problem found, in the order file, environment, flags, rules across keys. Nothing was changed; the caller
-/// prints one line per problem and ends with exit code 78. Warnings alone are no error.
+/// Every problem found, in this order: file, environment, flags, cross-key rules. The caller prints one line per
+/// problem and exits with code 78. Warnings alone are not an error.
 pub fn load(sources: &Sources) -> Result<Loaded, Vec<Problem>> {
     let mut notes = Notes::default();
     let mut config = defaults::defaults(&sources.facts);
@@ -259,7 +260,7 @@ pub fn load(sources: &Sources) -> Result<Loaded, Vec<Problem>> {
     let Notes { origins, mut problems } = notes;
     spelling::normalize(&mut config);
     defaults::settle(&mut config, &origins, sources.file.is_some());
-    // A file that is not TOML hides every value it holds: rules across keys would accuse the wrong ones.
+    // If the file is not valid TOML, all its values are missing, and cross-key rules would report false problems.
     if file_is_readable {
         check::check(&config, &origins, &mut problems);
     }

@@ -1,7 +1,7 @@
-//! What the fuzzer feeds with bytes of clients, peers and files (`cargo xtask fuzz`); compiled for it only.
+//! Fuzz targets for input from clients, peers and files (`cargo xtask fuzz`). Compiled only for fuzzing.
 //!
-//! Invariants: every function takes any bytes; what is shown of a publish is what was published, and what a file says is
-//! written again as it was read.
+//! Invariants: every function accepts any bytes. A published event is delivered unchanged, and a parsed file line
+//! serializes to the same line.
 
 use base64::{Engine as _, engine::general_purpose::STANDARD};
 use bytes::Bytes;
@@ -30,20 +30,20 @@ use crate::{
 };
 
 const LIMITS: DecoderLimits = DecoderLimits { attachments: 10, bytes: 4_000, name_bytes: 64, json_depth: 64 };
-/// Answers hold many events.
+/// Limits for replies, which hold many events.
 const WIDE: DecoderLimits = DecoderLimits { attachments: 1 << 16, bytes: 1 << 22, name_bytes: 64, json_depth: 128 };
 
-/// A token as a client shows it, and one of ours that says whatever the text says.
+/// Verifies the text as a token, then signs it as a set of claims and verifies the result.
 ///
 /// # Panics
-/// A token is believed that nobody signed, or for something else than it says.
+/// An unsigned token is accepted, or the verified claims differ from the signed ones.
 pub fn token(text: &str) {
     const SET: &[u8] =
         br#"{"keys":[{"kty":"oct","k":"AyM1SysPpbyDfgZld3umj1qzKObwVMkoqQ-EstJQLr_T-1qS0gZH75aKtMN3Yj0i"}]}"#;
     const NOW: u64 = 1_700_000_000;
     let jwt = Auth::default().jwt;
     let Ok(keys) = Keys::of_set(SET, jwt.algorithm) else { panic!("the set has a key") };
-    assert!(auth::judge(text, &keys, &jwt, NOW * 1_000).is_err(), "nobody signed it");
+    assert!(auth::judge(text, &keys, &jwt, NOW * 1_000).is_err(), "the token is unsigned");
     let _ = auth::unproven(text);
     let Ok(said) = serde_json::from_str::<Value>(text) else { return };
     let Some(token) = auth::seal(&said, &keys) else { panic!("a secret signs") };
@@ -53,11 +53,11 @@ pub fn token(text: &str) {
     }
 }
 
-/// The history of a room whose lines are what clients sent: text, or a binary message behind `b`. What is behind `r` is a
-/// payload as a peer or a disk gives it.
+/// Builds a room's history from client messages, one per line: text, or binary after a `b`. A line that starts with `r`
+/// is a raw payload from a peer or the disk.
 ///
 /// # Panics
-/// An item is not what was published, or an answer with it cannot be read.
+/// A history item differs from the published event, or a reply that contains it cannot be decoded.
 pub fn envelope(data: &[u8]) {
     let mut decoder = Decoder::for_parser(Parser::Json, LIMITS);
     let (mut frames, mut published) = (Vec::new(), Vec::new());
@@ -93,7 +93,7 @@ pub fn envelope(data: &[u8]) {
         for (item, args) in shown.iter().zip(&published) {
             let (Ok(item), Ok(args_of)) = (serde_json::from_str::<Value>(item), serde_json::from_str(&args.json))
             else {
-                continue; // A number beyond all numbers.
+                continue; // The number is out of range for `f64`.
             };
             let mut wanted: Value = args_of;
             resolve(&mut wanted, &args.attachments);
@@ -108,14 +108,14 @@ pub fn envelope(data: &[u8]) {
     }
 }
 
-/// The payload of a publish of an event.
+/// Encodes an event as a publish payload.
 fn publish(name: &str, args: &Args) -> Bytes {
     let rest: Vec<String> = elements(&args.json).into_iter().skip(1).collect();
     let args = Args { json: format!("[{}]", rest.join(",")).into(), attachments: args.attachments.clone() };
     envelope::payload("/", name, None, &args)
 }
 
-/// A payload that nobody checked: a list of items it may be missing from, and which is JSON with it.
+/// Checks an unvalidated payload. It may be omitted from a list of items, but the list must be valid JSON.
 fn any_payload(payload: Bytes) {
     for namespace in ["/", "/chat"] {
         let frame = frame(namespace, 1, payload.clone());
@@ -139,7 +139,7 @@ fn elements(array: &str) -> Vec<String> {
     }
 }
 
-/// An answer as its client reads it.
+/// Encodes a reply and decodes it as a client would.
 fn read(answer: &Args, parser: Parser) -> Result<Args, String> {
     let packet = Packet::Ack { nsp: "/".into(), id: 1, args: answer.clone() };
     let mut decoder = Decoder::for_parser(parser, WIDE);
@@ -148,12 +148,12 @@ fn read(answer: &Args, parser: Parser) -> Result<Args, String> {
         read = decoder.decode(parser.polled(message)).map_err(|error| error.to_string())?;
     }
     match read {
-        // Numbers and white space are written anew in msgpack.
+        // MessagePack does not preserve number formatting or whitespace.
         Some(Packet::Ack { args, .. }) if parser == Parser::MsgPack => {
             assert_eq!(args.attachments.len(), answer.attachments.len());
             Ok(answer.clone())
         }
-        // An old client that polls gets what is not ASCII as escapes.
+        // A Socket.IO 1 or 2 client that polls receives non-ASCII characters as escapes.
         Some(Packet::Ack { args, .. }) if parser == Parser::Old && !answer.json.is_ascii() => {
             let value = |args: &Args| serde_json::from_str::<Value>(&args.json).ok();
             assert_eq!(value(&args), value(answer));
@@ -164,7 +164,8 @@ fn read(answer: &Args, parser: Parser) -> Result<Args, String> {
     }
 }
 
-/// Puts bytes in the places of placeholders, as the stock client does. Where nothing is attached nothing is one.
+/// Replaces placeholders with their attachments, as the stock client does. Without attachments, no value counts as a
+/// placeholder.
 fn resolve(value: &mut Value, attachments: &[Bytes]) {
     if attachments.is_empty() {
         return;
@@ -201,10 +202,11 @@ fn frame(namespace: &str, at: usize, payload: Bytes) -> Frame {
     }
 }
 
-/// What Redis says: its replies, in pieces as long as the first byte; and each part of them as whatever it could be.
+/// Parses Redis replies in chunks whose length is the first byte, and decodes each bulk string as every kind of
+/// message.
 ///
 /// # Panics
-/// Something that was read is written as something else.
+/// A decoded message does not survive a round trip.
 pub fn redis(data: &[u8]) {
     let Some((piece, wire)) = data.split_first() else { return };
     message(&Bytes::copy_from_slice(wire));
@@ -225,9 +227,9 @@ pub fn redis(data: &[u8]) {
     }
 }
 
-/// A message of another server, an emitter or a plain channel.
+/// Decodes a message from another Socket.IO server, an emitter or a plain channel.
 fn message(payload: &Bytes) {
-    // The same may take more bytes than it came in.
+    // The re-encoded message may be larger than the input.
     let wide = DecoderLimits { bytes: 1 << 20, ..LIMITS };
     if let Ok(broadcast) = Broadcast::decode(payload, &LIMITS) {
         assert_eq!(Broadcast::decode(&broadcast.encode(), &wide), Ok(broadcast));
@@ -240,11 +242,11 @@ fn message(payload: &Bytes) {
     let _ = requests::read(payload);
 }
 
-/// Lines of a file of history: as they are, and messages with all that is said of their frame put right, so that what lies
-/// behind that is reached. What is behind `r` is what a slot left, as the store has it.
+/// Parses the lines of a history file, both as given and with their fields corrected to match the frame, so that later
+/// checks are reached. A line that starts with `r` is a slot's stored resume state.
 ///
 /// # Panics
-/// What was read is written as something else.
+/// A parsed line does not survive a round trip.
 pub fn history_file(text: &str) {
     let mut reading = Reading::default();
     for line in text.lines() {
@@ -254,7 +256,7 @@ pub fn history_file(text: &str) {
         }
         let _ = Line::read(line);
         if let Ok(line) = reading.handle_line(&in_agreement(line).unwrap_or_else(|| line.to_owned())) {
-            // A message whose payload is no event has less to say, but is the same.
+            // A message whose payload is not an event has fewer fields, but still parses to the same record.
             let Some(written) = line.text() else { panic!("{line:?} cannot be written") };
             assert_eq!(Line::read(&written), Ok(line), "{written}");
         }
@@ -267,7 +269,7 @@ fn slot_state(bytes: Bytes) {
     }
 }
 
-/// The line of a message as its frame has it.
+/// Rewrites the fields of a message line to match its frame.
 fn in_agreement(line: &str) -> Option<String> {
     let mut fields: Value = serde_json::from_str(line).ok()?;
     let mut body = Bytes::from(STANDARD.decode(fields.get("frame")?.as_str()?).ok()?);

@@ -1,4 +1,4 @@
-//! The `starling` binary: the command line, and a node behind `serve`.
+//! The `starling` binary. It runs the command line, whose `serve` command starts a node.
 
 use std::process::ExitCode;
 

@@ -40,7 +40,7 @@ pub use histogram::{BOUNDS_MS, Counts, Sizes, Times};
 /// A gauge of seconds.
 pub type SecondsGauge = Gauge<f64, AtomicU64>;
 
-/// How the numbers are written.
+/// The exposition format of the metrics.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Format {
     /// Prometheus text, version 0.0.4.
@@ -61,15 +61,15 @@ impl Format {
 
 macro_rules! metrics {
     ($($field:ident: $kind:ty = $help:literal;)*) => {
-        /// The handles. Gauges are set or moved by their owner; counters only rise.
+        /// Handles to all metrics. Each gauge is updated by the component that it measures; counters only increase.
         pub struct Metrics {
             registry: Registry,
             $(#[doc = $help] pub $field: $kind,)*
             /// How late each thread's loop ran its last tick, in seconds.
             pub event_loop_lag_seconds: ByThread<SecondsGauge>,
-            /// How much of the time since the last look each thread worked, from 0 to 1.
+            /// The fraction of time that each thread was busy since the last scrape, from 0 to 1.
             pub runtime_busy_ratio: ByThread<Gauge<f64, AtomicU64>>,
-            /// How long the oldest message waits for its second copy, in seconds.
+            /// How long the oldest unreplicated message has waited for its replica, in seconds.
             pub history_replication_lag_seconds: Highest,
         }
 
@@ -89,10 +89,10 @@ macro_rules! metrics {
                 let help = "How late each thread ran its last tick";
                 starling.register("event_loop_lag_seconds", help, event_loop_lag_seconds.clone());
                 let runtime_busy_ratio = ByThread::new(threads);
-                let help = "How much of the time since the last scrape each thread worked, from 0 to 1";
+                let help = "Fraction of time each thread was busy since the last scrape, from 0 to 1";
                 starling.register("runtime_busy_ratio", help, runtime_busy_ratio.clone());
                 let history_replication_lag_seconds = Highest::new(threads.len());
-                let help = "How long the oldest message has waited for its second copy";
+                let help = "How long the oldest unreplicated message has waited for its replica";
                 starling.register("history_replication_lag_seconds", help, history_replication_lag_seconds.clone());
                 Metrics {
                     registry,
@@ -109,118 +109,119 @@ macro_rules! metrics {
 metrics! {
     connections: By<Transport, Gauge> = "Open connections";
     connections_opened: By<Transport, Counter> = "Connections opened, by their first transport";
-    connections_limit: Gauge = "As many connections may be open";
-    ping_seconds: Times = "From a ping to its answer, over WebSockets";
-    old_connections: Gauge = "Open connections of clients of Socket.IO 1 and 2";
+    connections_limit: Gauge = "Maximum number of open connections";
+    ping_seconds: Times = "Time from a ping to its pong, over WebSockets";
+    old_connections: Gauge = "Open connections of Socket.IO 1 and 2 clients";
     connections_closed: By<CloseReason, Counter> = "Connections closed";
     handshake_errors: By<HandshakeError, Counter> = "Requests refused at the handshake, by Engine.IO code";
-    handshake_duration_seconds: Times = "From the first request of a connection to the word that its client is in a namespace";
-    config_reloads: By<ReloadResult, Counter> = "Times the configuration was read again, taken over or not";
-    config_last_reload_successful: Gauge = "1 if the configuration in force is what was read last";
+    handshake_duration_seconds: Times = "Time from a connection's first request until its client is connected to a namespace";
+    config_reloads: By<ReloadResult, Counter> = "Configuration reloads, by result";
+    config_last_reload_successful: Gauge = "1 if the last configuration reload succeeded";
     config_last_reload_timestamp_seconds: Gauge = "When the configuration was last read, Unix time";
-    tls_reloads: By<ReloadResult, Counter> = "Changed certificates, taken over or not";
-    tls_certificate_expiry_seconds: Gauge = "End of the certificate of the client port, Unix time; 0 without TLS";
+    tls_reloads: By<ReloadResult, Counter> = "TLS certificate reloads, by result";
+    tls_certificate_expiry_seconds: Gauge = "Expiry of the client port's certificate, Unix time; 0 without TLS";
     upgrades: By<UpgradeResult, Counter> = "Upgrades from polling to WebSocket";
-    forwarded_requests: ByTwo<ForwardKind, ForwardResult, Counter> = "Requests for sessions of other nodes, by what became of them";
+    forwarded_requests: ByTwo<ForwardKind, ForwardResult, Counter> = "Requests forwarded to the node that holds their session, by result";
     forwarded_upgrades: Gauge = "Open WebSockets here whose session is on another node";
-    forwarded_bytes: By<Direction, Counter> = "Bytes of requests and WebSockets carried between nodes";
+    forwarded_bytes: By<Direction, Counter> = "Bytes of requests and WebSockets forwarded between nodes";
     sockets: Gauge = "Sockets: one per connection and namespace";
     packets_received: By<PacketType, Counter> = "Socket.IO packets received";
     packets_sent: By<Sent, Counter> = "Socket.IO packets sent";
     bytes_received: Counter = "Bytes received from clients";
     bytes_sent: Counter = "Bytes sent to clients";
     events_published: By<Source, Counter> = "Events published";
-    deliveries: Counter = "Events handed to clients, one per recipient";
-    publish_seconds: Times = "From a publish here to its answer, the slowest of each turn";
-    delivery_seconds: By<Path, Times> = "From the stamp of an event to the write to members here, the slowest of each turn";
+    deliveries: Counter = "Events delivered to clients, one per recipient";
+    publish_seconds: Times = "Time from a publish on this node to its ack; the slowest of each event loop turn";
+    delivery_seconds: By<Path, Times> = "Time from ordering an event to writing it to local members; the slowest of each event loop turn";
     fanout_writes: Counter = "Write calls made to deliver events";
-    lagging_members: Gauge = "Members whose connection takes less than it is given";
-    send_queue_bytes: Sizes = "Bytes that wait for each client that lags, looked at every second";
+    lagging_members: Gauge = "Room members whose connection reads more slowly than events arrive";
+    send_queue_bytes: Sizes = "Bytes queued for each lagging client, sampled every second";
     slow_consumers_closed: Counter = "Connections closed because they lagged too far";
     rejected: By<RejectReason, Counter> = "Requests, connections and events refused by a limit or a rule";
-    tokens: By<TokenResult, Counter> = "Tokens that clients showed, by what became of them";
-    token_key_reloads: By<ReloadResult, Counter> = "Changed keys of tokens, taken over or not";
-    recoveries: By<RecoveryResult, Counter> = "Clients that came back with the id of a session, by what became of them";
-    recoverable_sockets: Gauge = "Sockets here whose clients can come back to them";
+    tokens: By<TokenResult, Counter> = "Tokens presented by clients, by result";
+    token_key_reloads: By<ReloadResult, Counter> = "Token key reloads, by result";
+    recoveries: By<RecoveryResult, Counter> = "Session recovery attempts, by result";
+    recoverable_sockets: Gauge = "Sockets on this node with connection state recovery enabled";
     panics: Counter = "Panics of the embedding program's handler; each closed a connection";
-    dropped: By<DropReason, Counter> = "Events given up on the way";
-    backend_calls: ByTwo<Hook, HookResult, Counter> = "Questions to the application behind the gateway, by what came of them";
-    backend_call_seconds: By<Hook, Times> = "How long they took, those that were asked";
-    backend_secret_reloads: By<ReloadResult, Counter> = "Changed secrets of the backend, taken over or not";
-    backend_breaker: Gauge = "Whether the backend is asked: 0 yes, 1 one question is out to see, 2 not for a while";
-    webhook_events: By<WebhookResult, Counter> = "Events that the application is told of, by what became of them";
-    webhook_waiting_bytes: Gauge = "Bytes of them that are not delivered";
-    held_bytes: Gauge = "Bytes of events that wait until an earlier one of their socket is answered for";
+    dropped: By<DropReason, Counter> = "Events dropped before delivery, by reason";
+    backend_calls: ByTwo<Hook, HookResult, Counter> = "Hook calls to the backend, by result";
+    backend_call_seconds: By<Hook, Times> = "Duration of the hook calls that were sent to the backend";
+    backend_secret_reloads: By<ReloadResult, Counter> = "Backend secret reloads, by result";
+    backend_breaker: Gauge = "State of the backend circuit breaker: 0 closed, 1 half-open, 2 open";
+    webhook_events: By<WebhookResult, Counter> = "Webhook events, by result";
+    webhook_waiting_bytes: Gauge = "Bytes of webhook events that await delivery";
+    held_bytes: Gauge = "Bytes of events held until an earlier event of the same socket has been handled";
     rooms: Gauge = "Rooms with a member on this node";
     room_memberships: Gauge = "Memberships of sockets in rooms";
-    namespaces: Gauge = "Namespaces that somebody is in, each counted by one node of the cluster";
-    mailbox_bytes: By<Queue, Gauge> = "Bytes that wait between threads";
+    namespaces: Gauge = "Namespaces with at least one socket, each counted by one node of the cluster";
+    mailbox_bytes: By<Queue, Gauge> = "Bytes queued between threads";
     slots_owned: Gauge = "Slots this node owns";
-    slots_open: By<SlotRole, Gauge> = "Slots in use that this node has a part in";
-    handover_freeze_seconds: Times = "How long nothing was shown in a slot that this node handed over";
-    slots_single_copy: Gauge = "Slots in use and owned here that the loss of this node would damage";
-    api_requests: By<ApiResult, Counter> = "Calls of the HTTP API, by what became of them";
-    api_key_reloads: By<ReloadResult, Counter> = "Changed keys of the HTTP API, taken over or not";
+    slots_open: By<SlotRole, Gauge> = "Slots in use in which this node has a role";
+    handover_freeze_seconds: Times = "How long delivery paused in a slot that this node handed over";
+    slots_single_copy: Gauge = "Slots in use and owned here that would lose data if this node failed";
+    api_requests: By<ApiResult, Counter> = "HTTP API requests, by result";
+    api_key_reloads: By<ReloadResult, Counter> = "HTTP API key reloads, by result";
     cluster_members: By<MemberState, Gauge> = "Members of the cluster as this node sees them";
-    cluster_changes: Counter = "Times the members changed as this node sees them";
-    member_changes: By<MemberEvent, Counter> = "What happened to other members, as this node sees them";
-    gossip_probe_failures: Counter = "Members that did not answer when they were asked whether they live, neither this node nor others";
-    convergence_seconds: SecondsGauge = "From the last change of the members until every slot here had its second copy";
-    cluster_key_reloads: By<ReloadResult, Counter> = "Changed cluster keys, taken over or not";
-    mesh_refused: By<MeshRefusal, Counter> = "What was refused of peers and of strangers on the mesh port";
+    cluster_changes: Counter = "Cluster membership changes seen by this node";
+    member_changes: By<MemberEvent, Counter> = "State changes of other members seen by this node";
+    gossip_probe_failures: Counter = "Liveness probes that a member answered neither directly nor through other nodes";
+    convergence_seconds: SecondsGauge = "Time from the last membership change until every slot here had an in-sync replica";
+    cluster_key_reloads: By<ReloadResult, Counter> = "Cluster key reloads, by result";
+    mesh_refused: By<MeshRefusal, Counter> = "Refusals of peers and unknown senders on the mesh port, by reason";
     mesh_reconnects: Counter = "Links that ended, for whatever reason";
-    mesh_skipped: Counter = "Frames of a later version that may be skipped, and were";
+    mesh_skipped: Counter = "Optional frames of a newer protocol version that were skipped";
     mesh_links: By<LinkState, Gauge> = "Links to other nodes";
     mesh_frames: By<Direction, Counter> = "Frames over links";
-    mesh_room_frames: By<Purpose, Counter> = "Frames of rooms from other nodes";
+    mesh_room_frames: By<Purpose, Counter> = "Room frames received from other nodes";
     mesh_bytes: By<Direction, Counter> = "Bytes over links";
-    mesh_queue_bytes: By<Lane, Gauge> = "Bytes that wait in the lanes of all links";
+    mesh_queue_bytes: By<Lane, Gauge> = "Bytes queued in the lanes of all links";
     mesh_lane_frames: By<Lane, Counter> = "Frames sent in a lane of any link";
     mesh_lane_bytes: By<Lane, Counter> = "Bytes sent in a lane of any link";
-    mesh_lane_refused: By<Lane, Counter> = "Frames a lane did not take because it was full";
-    mesh_waiting_slots: Gauge = "Slots whose messages wait for room in a lane";
+    mesh_lane_refused: By<Lane, Counter> = "Frames refused because their lane was full";
+    mesh_waiting_slots: Gauge = "Slots whose messages wait for space in a lane";
     mesh_rtt_seconds: SecondsGauge = "Largest smoothed round trip of all links";
-    mesh_udp_receive_buffer_bytes: Gauge = "What the kernel keeps of datagrams that were not read yet";
-    mesh_udp_drops: Counter = "Datagrams that the kernel threw away because that was full";
-    interest_rooms: Gauge = "Rooms this node asked other owners for";
+    mesh_udp_receive_buffer_bytes: Gauge = "Size of the kernel's receive buffer for the mesh socket";
+    mesh_udp_drops: Counter = "Datagrams that the kernel dropped because the receive buffer was full";
+    interest_rooms: Gauge = "Rooms that this node subscribes to at other owners";
     history_appends: Counter = "Messages appended to history";
     history_reads: Counter = "Reads of history";
-    history_replays: By<Replay, Counter> = "What clients were given that joined a room and asked for its past";
-    history_append_duration_seconds: Times = "How long it took to make appended messages durable, those of one commit together";
-    history_bytes: Gauge = "Bytes of history that is kept, with its index";
-    store_open: Gauge = "1 while the store takes writes";
+    history_replays: By<Replay, Counter> = "Joins that requested a history replay, by result";
+    history_append_duration_seconds: Times = "Time to make appended messages durable, per commit";
+    history_bytes: Gauge = "Bytes of retained history, including its index";
+    store_open: Gauge = "1 while the store accepts writes";
     store_open_seconds: SecondsGauge = "How long the last open of the store took, verification included";
-    store_disk_bytes: Gauge = "Bytes the files of the store take";
-    store_limit_bytes: Gauge = "Bytes they may take";
-    store_free_bytes: Gauge = "Bytes that are free on their volume; 0 for a store in memory";
+    store_disk_bytes: Gauge = "Size of the store's files";
+    store_limit_bytes: Gauge = "Maximum size of the store's files";
+    store_free_bytes: Gauge = "Free bytes on the store's volume; 0 for a store in memory";
     store_errors: Counter = "Store operations that failed";
     store_stalls: Counter = "Times a read, write or sync of the store blocked for more than three seconds";
     store_reopens: Counter = "Times the store was opened again after an error";
     store_quarantines: Counter = "Stores that were damaged and moved aside";
     store_damaged_sections: Counter = "Stored messages that a read left out because their checksum was wrong";
-    store_queue_bytes: Gauge = "Bytes that wait for the store";
-    memory_limit_bytes: Gauge = "Memory this process may use before it takes less; 0 without a limit";
-    memory_pressure: Gauge = "What is given up because memory is short: 0 nothing, 1 newcomers, 2 polling sessions, 3 laggards, 4 volatile messages, 5 messages";
+    store_queue_bytes: Gauge = "Bytes queued for the store";
+    memory_limit_bytes: Gauge = "Memory limit for load shedding; 0 without a limit";
+    memory_pressure: Gauge = "Load shed under memory pressure: 0 none, 1 new connections, 2 polling sessions, 3 slow consumers, 4 \
+         volatile messages, 5 all publishes";
     bridge_up: Gauge = "1 while the bridge is connected to Redis; 0 without a bridge";
-    bridge_leads: Gauge = "1 while this node is the one that takes what comes from Redis";
-    bridge_messages: By<Direction, Counter> = "Messages taken from Redis and told there";
-    bridge_dropped: By<BridgeDrop, Counter> = "Messages between Redis and this cluster that were given up";
-    bridge_queue_bytes: Gauge = "Bytes that wait for Redis";
-    draining: Gauge = "1 while this node gives up its connections";
-    drain_remaining_connections: Gauge = "Connections that a node which gives them up still has";
-    rebalance_told: Counter = "Connections told to leave because this node had more than its share";
+    bridge_leads: Gauge = "1 while this node is the bridge leader, which imports messages from Redis";
+    bridge_messages: By<Direction, Counter> = "Messages received from and published to Redis";
+    bridge_dropped: By<BridgeDrop, Counter> = "Messages dropped between Redis and this cluster";
+    bridge_queue_bytes: Gauge = "Bytes queued for Redis";
+    draining: Gauge = "1 while this node is draining";
+    drain_remaining_connections: Gauge = "Connections that remain on this draining node";
+    rebalance_told: Counter = "Connections closed by rebalancing";
     rebalancing: Gauge = "1 while this node moves connections to others";
 }
 
 impl Metrics {
-    /// All numbers as text.
+    /// Renders all metrics as text.
     pub fn render(&self, format: Format) -> String {
         let mut out = String::new();
         let written = match format {
             Format::Prometheus => prometheus_text::encode(&mut out, &self.registry),
             Format::OpenMetrics => text::encode(&mut out, &self.registry),
         };
-        // Writing to a string cannot fail; a collector that did would cut the text, and scrapers notice a missing end.
+        // Writing to a string cannot fail. A failing collector would truncate the text, which scrapers detect.
         debug_assert!(written.is_ok(), "a collector failed");
         out
     }

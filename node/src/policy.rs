@@ -1,20 +1,20 @@
-//! Who may do what, as `[[namespace]]` says: a value made once from the configuration and asked for every decision.
+//! Authorization: the `[[namespace]]` rules, compiled once from the configuration and consulted for every decision.
 //!
-//! Decision order, first word counts:
-//! 1. the program's (`Decision::Allow` or `Refuse`): it is not asked here again;
-//! 2. the token's: a capability that allows it. None refuses anything: without one the rest decides;
-//! 3. the owner's: a room `user:NAME` is that user's, and only a pattern that itself begins with `user:` speaks of it to
-//!    others; the room of a socket's id is that socket's, and no pattern can name it;
-//! 4. the most specific room rule that says something about the action: more letters count before more `{user}`, these
-//!    before fewer `*`;
-//! 5. the namespace;
-//! 6. the default: in development everything is allowed; otherwise nothing, and namespaces that are not written do not exist.
+//! The first of these that applies decides:
+//! 1. The handler (`Decision::Allow` or `Refuse`). The policy is then not consulted.
+//! 2. A token capability that allows the action. Capabilities never deny; without a match, the next steps decide.
+//! 3. Ownership. The room `user:NAME` belongs to that user, and only a pattern that itself begins with `user:` can open
+//!    it to others. The room named after a socket id belongs to that socket, and no pattern applies to it.
+//! 4. The most specific room rule that sets the action: most literal characters, then most `{user}`, then fewest `*`.
+//! 5. The namespace's rule.
+//! 6. The default. In development mode everything is allowed. Otherwise nothing is, and only configured namespaces
+//!    exist.
 //!
 //! Invariants:
-//! - a pattern with `{user}` speaks of every room of its shape and lets in whoever is named there, nobody else, whatever
-//!   less specific rules say; a user's name is compared, never read as a pattern;
-//! - a refusal does not depend on whether the room exists;
-//! - nothing is allocated for a decision.
+//! - A pattern with `{user}` covers every room of its shape and admits only the user named in the room, regardless of
+//!   less specific rules. A user name is compared literally, never read as a pattern.
+//! - A refusal does not depend on whether the room exists.
+//! - A decision does not allocate.
 
 use std::time::Duration;
 
@@ -40,7 +40,7 @@ use crate::config::{
 pub use capability::Capability;
 use namespaces::Occupancy;
 
-/// What a client wants to do. Tokens write it in lower case.
+/// An action that a client requests. Tokens write it in lower case.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "lowercase")]
 pub enum Action {
@@ -50,66 +50,66 @@ pub enum Action {
     Publish,
     /// Read the history of a room.
     History,
-    /// List the members of a room, or show oneself among them.
+    /// List the members of a room, or appear in that list.
     Presence,
-    /// Publish to a whole namespace. No token can say it: its capabilities are about rooms.
+    /// Publish to a whole namespace. A token cannot grant this, because capabilities apply to rooms.
     #[serde(skip)]
     Broadcast,
 }
 
-/// Who wants to.
+/// The client that requests an action.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Subject<'a> {
     /// The name of the user; `None` = anonymous.
     pub user: Option<&'a str>,
-    /// What the user's token allows.
+    /// The capabilities in the user's token.
     pub capabilities: &'a [Capability],
-    /// Is a member of the room.
+    /// Whether the client is a member of the room.
     pub member: bool,
 }
 
-/// Why something is not allowed.
+/// Why an action is denied.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Denied {
-    /// Nobody is signed in, and that would help.
+    /// The client is anonymous, and signing in could allow the action.
     Unauthorized,
-    /// Only members may.
+    /// Only members of the room may perform the action.
     NotMember,
-    /// It is not allowed.
+    /// The action is not allowed.
     Forbidden,
 }
 
 /// Which rule decided.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Rule<'a> {
-    /// The default: development, or a namespace that is not written.
+    /// The default: development mode, or a namespace that is not configured.
     Default,
-    /// The capability of the token for rooms of this pattern.
+    /// The token's capability with this room pattern.
     Token(&'a str),
-    /// The room is a user's own.
+    /// The room belongs to another user.
     Owner,
     /// The room rule with this pattern.
     Room(&'a str),
-    /// The namespace.
+    /// The namespace's rule.
     Namespace,
 }
 
-/// A decision and where it comes from.
+/// A decision and the rule that made it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Verdict<'a> {
     /// The decision.
     pub result: Result<(), Denied>,
-    /// The rule that made it.
+    /// The rule that made the decision.
     pub rule: Rule<'a>,
 }
 
-/// What the rooms of users are called, in front of the user's name.
+/// The prefix of a user's own room, followed by the user name.
 pub(crate) const USER_ROOM: &str = "user:";
 
 /// The rules of all namespaces and rooms.
 #[derive(Debug)]
 pub struct Policy {
-    /// What is not written is allowed.
+    /// Development mode: namespaces that are not configured exist and allow everything.
     open: bool,
     history: History,
     namespaces: Namespaces<Rules>,
@@ -119,7 +119,7 @@ pub struct Policy {
 #[derive(Debug)]
 struct Rules {
     written: Namespace,
-    /// The most specific first.
+    /// The room rules, most specific first.
     rooms: Vec<Compiled>,
 }
 
@@ -130,7 +130,7 @@ struct Compiled {
 }
 
 impl Policy {
-    /// The policy of a checked configuration.
+    /// Compiles the policy of a validated configuration.
     pub fn new(config: &Config) -> Policy {
         Policy {
             open: config.development,
@@ -140,7 +140,7 @@ impl Policy {
         }
     }
 
-    /// Continues the count of occupied namespaces of the policy that this one replaces at a reload.
+    /// Takes over the namespace occupancy counts from the policy that this one replaces on reload.
     pub(crate) fn succeed(&mut self, previous: &Policy) {
         self.occupancy = previous.occupancy.clone();
     }
@@ -170,27 +170,27 @@ impl Policy {
         self.occupancy.names(max)
     }
 
-    /// Whether the members of its rooms can be listed.
+    /// Whether presence is enabled in the namespace.
     pub fn presence(&self, namespace: &str) -> bool {
         self.namespaces.get(namespace).map_or(self.open, |rules| rules.written.presence)
     }
 
-    /// Whether its messages have an order and a history.
+    /// The namespace's delivery class, which decides whether messages are ordered and stored.
     pub fn class(&self, namespace: &str) -> Class {
         self.namespaces.get(namespace).map_or(Class::Ordered, |rules| rules.written.class)
     }
 
-    /// What happens to an event that nobody handles.
+    /// How the namespace relays events that have no handler.
     pub fn relay(&self, namespace: &str) -> Relay {
         self.namespaces.get(namespace).map_or(Relay::Off, |rules| rules.written.relay)
     }
 
-    /// Whether `who` may. `room` means nothing for a broadcast.
+    /// Decides whether `who` may perform the action. `room` is ignored for a broadcast.
     pub fn decide(&self, namespace: &str, room: &str, action: Action, who: Subject<'_>) -> Result<(), Denied> {
         self.explain(namespace, room, action, who).result
     }
 
-    /// As `decide`, with the rule that decided.
+    /// Like `decide`, but also returns the rule that decided.
     pub fn explain<'a>(&'a self, namespace: &str, room: &str, action: Action, who: Subject<'a>) -> Verdict<'a> {
         let who = Subject { user: who.user.filter(|user| !user.is_empty()), ..who };
         let owner = (action != Action::Broadcast).then(|| room.strip_prefix(USER_ROOM)).flatten();
@@ -215,7 +215,7 @@ impl Policy {
         }
     }
 
-    /// Which clients can come back to their sessions.
+    /// Which clients of the namespace get connection state recovery.
     pub fn recovery(&self, namespace: &str) -> Recovery {
         let unwritten = if self.open { Recovery::Asked } else { Recovery::Off };
         self.namespaces.get(namespace).map_or(unwritten, |rules| match rules.written.class {
@@ -224,19 +224,19 @@ impl Policy {
         })
     }
 
-    /// How long after its connection ended a client can come back.
+    /// How long after a disconnect a client can recover its session.
     pub fn recovery_window(&self, namespace: &str) -> Duration {
         self.namespaces.get(namespace).map_or(RECOVERY_WINDOW, |rules| rules.written.recovery_window)
     }
 
-    /// What a room shows of its past.
+    /// The limits on the history that clients can read in a room.
     pub fn history(&self, namespace: &str, room: &str) -> History {
         if recovery::is_record(room) {
             return History { size: recovery::RECORDS_KEPT, ttl: recovery::RECORD_TTL };
         }
         let Some(rules) = self.namespaces.get(namespace) else { return self.history.clone() };
         let matching = rules.rooms.iter().filter(|compiled| compiled.pattern.speaks_of(room));
-        // Each key by itself: the most specific rule that says it.
+        // Each key is taken from the most specific rule that sets it.
         let said = matching.fold(HistoryRule::default(), |said, Compiled { rule, .. }| HistoryRule {
             size: said.size.or(rule.history.size),
             ttl: said.ttl.or(rule.history.ttl),
@@ -244,7 +244,7 @@ impl Policy {
         said.within(&rules.written.history.within(&self.history))
     }
 
-    /// The oldest age that any room keeps.
+    /// The longest retention time of any room.
     pub(crate) fn longest_ttl(&self) -> Duration {
         let namespaces = self.namespaces.values();
         let rules = namespaces.flat_map(|rules| {
@@ -259,7 +259,7 @@ impl Policy {
 }
 
 impl Retention for Policy {
-    /// What it shows, and what sessions need that come back.
+    /// Retains the readable history, plus the messages that recovering sessions need.
     fn keep(&self, room: &RoomKey) -> Keep {
         let shown = self.show(room);
         if self.recovery(room.namespace()) == Recovery::Off || recovery::is_record(room.room()) {
@@ -293,9 +293,10 @@ impl Rules {
         }
     }
 
-    /// What the most specific rule about this room says; `None` if there is none.
+    /// The verdict of the most specific rule for this room and action; `None` if no rule applies.
     fn of_room(&self, room: &str, foreign: bool, action: Action, who: Subject<'_>) -> Option<Verdict<'_>> {
-        // A rule of this rank names somebody else in this room; another of the same rank may still name us.
+        // Set when a rule matches the room for a different user. Another rule of the same rank may still match this
+        // user.
         let mut names_another: Option<(Rank, Verdict<'_>)> = None;
         for Compiled { pattern, rule } in &self.rooms {
             if names_another.is_some_and(|(rank, _)| rank != pattern.rank()) {

@@ -58,11 +58,11 @@ use crate::{
 
 pub(crate) use acceptor::accept;
 
-/// When somebody who is sent away may come again, in seconds.
+/// The `Retry-After` value for a refused client, in seconds.
 const RETRY_AFTER: &str = "5";
-/// The same where others go on.
+/// The `Retry-After` value during graceful shutdown, when the client can retry at another node.
 const RETRY_ELSEWHERE: &str = "1";
-/// Smallest header buffer hyper takes.
+/// The smallest header buffer that hyper accepts.
 const HEADER_BYTES_MIN: usize = 8 * 1024;
 
 /// What the client port serves with, besides the shards.
@@ -73,7 +73,7 @@ pub(crate) struct ClientPort {
     pub(crate) tls: Option<tls::Tls>,
 }
 
-/// Answers the requests of one connection, which has `waited` away so much of the time for its headers.
+/// Serves the requests of one connection. `waited` is the part of the header timeout that has already elapsed.
 async fn serve(
     shard: Rc<Shard>,
     port: &ClientPort,
@@ -98,7 +98,7 @@ async fn serve(
         .max_headers(limits.headers)
         .max_buf_size(limits.header_bytes.bytes().max(HEADER_BYTES_MIN));
     if let Err(error) = http.serve_connection(TokioIo::new(stream), service).with_upgrades().await {
-        // Closing an idle keep-alive connection is no refusal.
+        // Closing an idle keep-alive connection does not count as a rejection.
         if error.is_parse() || (error.is_timeout() && !served.get()) {
             shard.context().metrics.rejected.of(RejectReason::Headers).inc();
         }
@@ -106,7 +106,7 @@ async fn serve(
     }
 }
 
-/// Answers one request of the client port.
+/// Handles one request on the client port.
 async fn answer(shard: &Rc<Shard>, port: &ClientPort, guest: Guest, request: Request<Incoming>) -> Response<Body> {
     if let Err(message) = http_syntax::check(&request) {
         return malformed(shard, message);
@@ -122,7 +122,7 @@ async fn answer(shard: &Rc<Shard>, port: &ClientPort, guest: Guest, request: Req
         plain(StatusCode::NOT_FOUND, "nothing is served at this path\n")
     };
     cors::allow(&settings.config.server.allowed_origins, origin.as_ref(), response.headers_mut());
-    // Who comes by a connection of its own next time may come to another node.
+    // Close the connection during shutdown, so that the client's next request can reach another node.
     if !context.departure.is_accepting() && response.status() != StatusCode::SWITCHING_PROTOCOLS {
         response.headers_mut().insert(header::CONNECTION, HeaderValue::from_static("close"));
     }
@@ -138,7 +138,7 @@ fn malformed(shard: &Shard, message: &'static str) -> Response<Body> {
     response
 }
 
-/// Answers a request of the Engine.IO path.
+/// Handles a request to the Engine.IO path.
 async fn engine(shard: &Rc<Shard>, guest: Guest, request: Request<Incoming>) -> Response<Body> {
     if request.method() == Method::OPTIONS {
         return cors::preflight(request.headers());
@@ -165,7 +165,7 @@ async fn engine(shard: &Rc<Shard>, guest: Guest, request: Request<Incoming>) -> 
     }
 }
 
-/// The answer to a WebSocket client, which cannot read a body in JSON: the bare text (`protocol.md` 5).
+/// Builds a refusal for a WebSocket client, which expects the message as plain text instead of JSON.
 fn bare(refusal: Refusal) -> Response<Body> {
     let status = StatusCode::from_u16(refusal.status).unwrap_or(StatusCode::BAD_REQUEST);
     let mut response = plain(status, refusal.message);
@@ -173,18 +173,18 @@ fn bare(refusal: Refusal) -> Response<Body> {
     response
 }
 
-/// Where an Engine.IO request goes.
+/// The destination of an Engine.IO request.
 enum Route {
     Poll {
         home: Home,
         sid: Sid,
-        /// Of a page that polls by script tags.
+        /// The JSONP callback index, if the client uses JSONP polling.
         callback: Option<String>,
     },
     OpenPolling {
         callback: Option<String>,
     },
-    /// A WebSocket: for a session that exists, or for a new one.
+    /// A WebSocket that upgrades an existing session, or with `None` opens a new session.
     WebSocket(Option<(Home, Sid)>),
 }
 
@@ -210,7 +210,7 @@ async fn route(
         context.metrics.rejected.of(RejectReason::Origin).inc();
         return Err(Refusal::FORBIDDEN);
     }
-    // Only old clients poll by script tags, and only their GETs are.
+    // JSONP applies only to GET requests of Engine.IO 3 clients.
     let callback = |revision| match query.callback {
         Some(callback) if revision == Revision::V3 && request.method() == Method::GET => {
             if cors::may_script(allowed_origins, request.headers(), visit) {
@@ -224,7 +224,7 @@ async fn route(
     let upgrade = is_upgrade(request.headers());
     if let Some(sid) = query.sid {
         let (home, sid) = find(shard, sid).await.ok_or(Refusal::UNKNOWN_SID)?;
-        // The version is the session's. A poll may leave it out; an upgrade without it means the oldest.
+        // The version must match the session's. A poll may omit it; an upgrade without it means the oldest version.
         if (query.eio.is_some() || upgrade) && query.revision() != Some(sid.revision()) {
             return Err(Refusal::UNSUPPORTED_PROTOCOL_VERSION);
         }
@@ -248,8 +248,8 @@ async fn route(
     Ok(if websocket { Route::WebSocket(None) } else { Route::OpenPolling { callback: callback(revision)? } })
 }
 
-/// The session and where it lives. Of one of another node only that node knows whether it does; that a node of this cluster
-/// made the id is certain before anything is sent there.
+/// Parses a session id and locates the session. Only the node named in the id knows whether the session exists, but the
+/// id is authenticated before anything is forwarded to that node.
 async fn find(shard: &Rc<Shard>, sid: &str) -> Option<(Home, Sid)> {
     let context = shard.context();
     let sid = context.sid_keys.find(|key| Sid::parse(sid, key).ok())?;
@@ -287,7 +287,7 @@ fn sent_away(shard: &Rc<Shard>, why: NoPlace) -> Response<Body> {
     response
 }
 
-/// Answers 101 and hands the socket to the shard of its session, or carries its bytes to the node of it.
+/// Responds with 101, then hands the socket to the session's shard or relays its bytes to the session's node.
 async fn upgrade(
     shard: &Rc<Shard>,
     visit: &Visit,
@@ -317,7 +317,7 @@ async fn upgrade(
     let upgraded = hyper::upgrade::on(&mut request);
     let to = shard.clone();
     shard.spawn(async move {
-        // Otherwise the client left between its request and our answer.
+        // The upgrade fails if the client disconnected before the response was sent.
         let Ok(upgraded) = upgraded.await else { return };
         match way {
             Way::Here(whose) => hand_over(&to, upgraded, whose),
@@ -327,17 +327,17 @@ async fn upgrade(
     response
 }
 
-/// Where a WebSocket's bytes go.
+/// The destination of an upgraded WebSocket.
 enum Way {
-    /// To a shard of this node.
+    /// A shard of this node.
     Here(Whose),
-    /// To another node, through this pipe.
+    /// Another node, reached through this pipe.
     Carried(Box<Pipe>, Sid),
 }
 
-/// Whose a WebSocket is that stays on this node.
+/// The session that a local WebSocket belongs to.
 enum Whose {
-    /// A session's, and its shard.
+    /// An existing session and its shard.
     Session(u8, Sid),
     Newcomer(Newcomer),
 }
@@ -358,7 +358,7 @@ fn hand_over(shard: &Rc<Shard>, upgraded: hyper::upgrade::Upgraded, whose: Whose
     }
 }
 
-/// The socket below HTTP, and what was read of it beyond the request.
+/// Extracts the underlying socket and any bytes that hyper read past the end of the request.
 fn take_apart(upgraded: hyper::upgrade::Upgraded) -> Option<(Tcp, Bytes)> {
     let upgraded = match upgraded.downcast::<TokioIo<TcpStream>>() {
         Ok(parts) => return Some((Tcp::plain(parts.io.into_inner()), parts.read_buf)),

@@ -52,22 +52,22 @@ use crate::{
     util::conn_key::ConnKey,
 };
 
-/// What is read from a client at once.
+/// The size of the buffer for one read from a client.
 const SCRATCH_BYTES: usize = 16 * 1024;
-/// What a message weighs in the store beyond its own bytes, at most.
+/// An upper bound on the store's overhead per message, in bytes.
 const RECORD_BYTES: usize = 512;
-/// What clients may say between two turns before each that says more waits for the next: a few of them could keep the others
-/// waiting for as long as they like.
+/// After clients have sent this many bytes in one turn, readers wait for the next turn. Otherwise a few clients could
+/// starve the rest.
 const TURN_BYTES: usize = 1024 * 1024;
 
-/// See the module.
+/// One shard: its gateway, and the tasks that run on its thread.
 pub(crate) struct Shard {
     number: u8,
     context: Arc<Context>,
     gateway: RefCell<Gateway>,
     wake: Notify,
     scratch: RefCell<Vec<u8>>,
-    /// Bytes that clients said since the last turn.
+    /// Bytes received from clients since the last turn.
     heard: Cell<usize>,
     tasks: TaskTracker,
     /// Cancelled when the shard's tasks must end.
@@ -75,7 +75,7 @@ pub(crate) struct Shard {
 }
 
 impl Shard {
-    /// A shard without connections; its tasks end when `end` is cancelled.
+    /// Creates a shard without connections. Its tasks end when `end` is cancelled.
     pub(crate) fn new(number: u8, context: Arc<Context>, slots: Slots, end: CancellationToken) -> Rc<Shard> {
         Rc::new(Shard {
             number,
@@ -94,12 +94,12 @@ impl Shard {
         self.number
     }
 
-    /// What all shards share.
+    /// The state that all shards share.
     pub(crate) fn context(&self) -> &Arc<Context> {
         &self.context
     }
 
-    /// Gives the gateway one input. Never call it from inside itself.
+    /// Runs one input on the gateway and wakes the turn loop. Not reentrant.
     pub(crate) fn with<T>(&self, input: impl FnOnce(&mut Gateway) -> T) -> T {
         let mut gateway = self.gateway.borrow_mut();
         gateway.begin_input(self.heard.get());
@@ -108,7 +108,7 @@ impl Shard {
         result
     }
 
-    /// Bytes that the next message of a connection may have. Never call it from inside the gateway.
+    /// Maximum size in bytes of a connection's next message. Must not be called from inside the gateway.
     pub(crate) fn message_max(&self, key: ConnKey) -> usize {
         let gateway = self.gateway.borrow();
         gateway.clients().message_max(gateway.env(), key)
@@ -119,8 +119,8 @@ impl Shard {
         self.gateway.borrow_mut().handle_websocket_progress(key, now);
     }
 
-    /// Gives the gateway a message of a client, which has so many bytes; one that comes too late is refused, and costs no turn.
-    /// Never call it from inside itself.
+    /// Passes a client message of `bytes` bytes to the gateway. A `late` message is refused and does not count toward
+    /// the turn's input. Not reentrant.
     pub(crate) fn hear(&self, bytes: usize, late: bool, message: impl FnOnce(&mut Gateway)) {
         self.with(|gateway| {
             gateway.pending_mut().set_late(late);
@@ -133,12 +133,12 @@ impl Shard {
         }
     }
 
-    /// Whether a turn is due before clients say more.
+    /// Whether readers must wait for a turn before passing on more client input.
     pub(crate) fn has_heard_enough(&self) -> bool {
         self.heard.get() >= TURN_BYTES
     }
 
-    /// Ends a turn; what it returns has to be started.
+    /// Ends a turn and returns the tasks that the caller must start.
     pub(crate) fn turn(&self, now: Instant) -> Vec<Task> {
         self.heard.set(0);
         self.gateway.borrow_mut().turn(now)
@@ -149,27 +149,27 @@ impl Shard {
         self.wake.notified().await;
     }
 
-    /// Whether the last turn left something for the next, which is due as soon as the thread has looked for news.
+    /// Whether the last turn left work, so that the next one is due as soon as the thread has checked for input.
     pub(crate) fn has_more(&self) -> bool {
         self.gateway.borrow().has_more()
     }
 
-    /// When the next turn has to happen even if nothing arrives.
+    /// When the next turn is due even without input.
     pub(crate) fn poll_timeout(&self) -> Option<Instant> {
         self.gateway.borrow().poll_timeout()
     }
 
-    /// Says something to a shard, which may be this one.
+    /// Sends a message to a shard, which may be this one.
     ///
-    /// This shard too is told through its mailbox: a client's requests may come over several shards, and what one of them
-    /// said first must be heard first.
+    /// Messages to this shard also go through its mailbox. A client's requests may arrive on several shards, and must
+    /// be handled in the order in which they were sent.
     pub(crate) fn tell(&self, shard: u8, message: Message) {
         if let Some(mailbox) = self.context.shards.get(usize::from(shard)) {
             mailbox.send(message);
         }
     }
 
-    /// Runs a task of this shard until it ends or the shard does.
+    /// Spawns a task that runs until it completes or the shard ends.
     pub(crate) fn spawn(&self, task: impl Future<Output = ()> + 'static) {
         let end = self.end.clone();
         self.tasks.spawn_local(async move {
@@ -180,15 +180,14 @@ impl Shard {
         });
     }
 
-    /// Runs a task that only waits for a client, and is dropped where it stands when the thread ends. There are thousands:
-    /// one costs no more than itself.
-    #[expect(clippy::disallowed_methods, reason = "a stop has nothing to wait for")]
+    /// Spawns an untracked task that only waits for a client, and is dropped when the thread ends. There are thousands
+    /// of these, so they carry no tracking overhead.
+    #[expect(clippy::disallowed_methods, reason = "shutdown need not wait for these tasks")]
     pub(crate) fn attend(&self, task: impl Future<Output = ()> + 'static) {
         tokio::task::spawn_local(task);
     }
 
-    /// Lends a buffer that the thread's tasks share: what is in it means nothing afterwards. Never call it from inside
-    /// itself.
+    /// Lends a buffer that all tasks of the thread share. Its contents are not preserved between calls. Not reentrant.
     pub(crate) fn with_scratch<T>(&self, work: impl FnOnce(&mut [u8]) -> T) -> T {
         work(&mut self.scratch.borrow_mut())
     }

@@ -1,11 +1,11 @@
-//! Bad input against the real program: whatever a client, an operator or a stranger sends, the answer is the documented
-//! one, the process lives, and a room of well-behaved clients loses nothing meanwhile.
+//! Sends bad input to a real node process. Each input must get its documented response, the process must stay alive,
+//! and a room of well-behaved clients must lose no message meanwhile.
 //!
-//! Invariants: raw sockets only, no client library, so that nothing between a row and the node repairs the input; a row
-//! knows nothing of the others; every row is followed by a look at the process.
+//! The test cases (`Row`) use raw sockets, so that no client library repairs the input. They are independent of each
+//! other, and each is followed by a liveness check.
 
 #![expect(clippy::unwrap_used, reason = "helpers of tests fail the test that called them")]
-#![expect(clippy::wildcard_enum_match_arm, reason = "a row names what it wants and reports whatever else came")]
+#![expect(clippy::wildcard_enum_match_arm, reason = "a case matches the frame it expects and reports any other")]
 
 #[path = "bad_input/canary.rs"]
 mod canary;
@@ -47,19 +47,20 @@ use node::Node;
 use row::Row;
 use support::{node, rejected, row, wire};
 
-/// Rows that run at once: the slow ones wait for deadlines, and a node serves many strangers at a time anyway.
+/// The number of test cases that run concurrently. Slow cases spend their time waiting for timeouts.
 const WORKERS: usize = 4;
 const ROWS_MIN: usize = 200;
-/// So many say what is wrong; where each takes its time, the rest is not waited for.
+/// No further cases start after this many failures, because each failure may wait for a timeout.
 const FAILURES_MAX: usize = 20;
-/// How often a whole table is tried.
+/// How many times each table of cases is run.
 const PASSES: usize = 2;
-/// Sessions that a row leaves behind end by their deadlines, here soon; on a loaded machine no row is as late as that.
+/// Common settings. The heartbeat is short, so that sessions left behind by a case expire soon, but long enough for a
+/// case to finish on a loaded machine.
 const BEATS: [(&str, &str); 4] =
     [("STARLING_SOCKETIO__PING_INTERVAL", "4s"), ("STARLING_SOCKETIO__PING_TIMEOUT", "6s"), PER_IP, PACKETS];
 /// Low enough that a body with too many packets is still within `limits.connect_bytes`.
 const PACKETS: (&str, &str) = ("STARLING_LIMITS__PACKETS_PER_POLL", "4096");
-/// Without a configuration file pages from everywhere may connect; what a list means is to be seen.
+/// An origin allowlist. Without one, a node that has no configuration file accepts every origin.
 const ORIGINS: (&str, &str) = ("STARLING_SERVER__ALLOWED_ORIGINS", "https://chat.example.com");
 
 #[test]
@@ -98,11 +99,11 @@ fn bad_input_of_old_clients_gets_its_documented_answer_too() {
     node.stop().unwrap();
 }
 
-/// Tries all rows beside a canary room, again and again, and looks at what they left behind; `quick` are those of them that
-/// end at once.
+/// Runs all cases repeatedly alongside a canary room, and checks for leaks. `quick` are the cases that finish
+/// immediately.
 fn withstand(node: &Node, rows: &[Row], quick: &[Row]) {
     let names: BTreeSet<&str> = rows.iter().map(|row| row.name.as_str()).collect();
-    assert_eq!(names.len(), rows.len(), "two rows have one name");
+    assert_eq!(names.len(), rows.len(), "two cases have the same name");
     println!("{} rows", rows.len());
     let mut left = Leftovers::look(node);
     for _ in 0..PASSES {
@@ -117,7 +118,7 @@ fn withstand(node: &Node, rows: &[Row], quick: &[Row]) {
     left.every_place_is_free().unwrap();
 }
 
-/// Tries every row; what failed.
+/// Runs every case and returns the failures.
 fn try_all(node: &Node, rows: &[Row]) -> Vec<String> {
     let left = Mutex::new(rows.iter());
     let failures = Mutex::new(Vec::new());
@@ -127,7 +128,7 @@ fn try_all(node: &Node, rows: &[Row]) -> Vec<String> {
                 loop {
                     let next = left.lock().unwrap().next();
                     let Some(row) = next.filter(|_| failures.lock().unwrap().len() < FAILURES_MAX) else { return };
-                    // A helper that panics is a row that failed, not the end of the table.
+                    // A panic fails only its own case, so that the remaining cases still run.
                     let ran = catch_unwind(AssertUnwindSafe(|| (row.run)(node).and_then(|()| node.check())));
                     if let Err(failure) = ran.unwrap_or_else(|panic| Err(words(panic.as_ref()))) {
                         failures.lock().unwrap().push(format!("{}: {failure}", row.name));
@@ -139,10 +140,10 @@ fn try_all(node: &Node, rows: &[Row]) -> Vec<String> {
     failures.into_inner().unwrap()
 }
 
-/// What a panic said.
+/// The message of a panic payload.
 fn words(panic: &(dyn Any + Send)) -> String {
     let formatted = panic.downcast_ref::<String>().map(String::as_str);
-    formatted.or_else(|| panic.downcast_ref::<&str>().copied()).unwrap_or("a panic without words").to_owned()
+    formatted.or_else(|| panic.downcast_ref::<&str>().copied()).unwrap_or("a panic without a message").to_owned()
 }
 
 #[test]

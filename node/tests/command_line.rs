@@ -1,6 +1,6 @@
-//! The real program, called as an operator calls it: what it prints where, and how it exits (interface.md 3).
+//! Tests of the `starling` command line: what each command prints to which stream, and its exit code.
 //!
-//! Invariants: no test needs a free port or a running node; the environment of the test run is kept out.
+//! No test needs a free port or a running node. `STARLING_` variables from the test environment are removed.
 
 #![expect(clippy::unwrap_used, reason = "helpers of tests fail the test that called them")]
 
@@ -203,7 +203,7 @@ fn dev_stays_on_loopback_whatever_the_environment_says() {
     let dir = tempfile::tempdir().unwrap();
     let environment = [("STARLING_SERVER__LISTEN", "0.0.0.0:0"), ("STARLING_STORE__KIND", "nonsense")];
     let (code, _, err) = parts(&starling(dir.path(), &["dev", "--nodes", "1", "--port", "39500"], &environment));
-    // The flag won over the variable: what is wrong is the store alone.
+    // The `dev` command overrides the listen variable, so the only error is the store kind.
     assert_eq!(code, 1, "{err}");
     assert!(err.contains("error[C012]: \"store.kind\"") && !err.contains("public"), "{err}");
 }
@@ -252,7 +252,7 @@ fn history_of_a_directory_without_a_store_is_an_error_and_makes_nothing() {
     }
 }
 
-/// An admin port that gives these answers, one per connection, and returns what it was asked.
+/// Starts a mock admin port that sends one response per connection. The thread returns the request lines it received.
 fn admin(answers: &'static [&'static str]) -> (String, thread::JoinHandle<Vec<String>>) {
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let url = format!("http://{}", listener.local_addr().unwrap());

@@ -1,7 +1,6 @@
-//! Clients that leave things unfinished: the real program over real sockets.
+//! Tests of timeouts for clients that do not finish a request or a close, against a real node process.
 //!
-//! Invariants checked: nothing a client does not finish holds its socket for ever, and other clients, and the session it
-//! was for, go on.
+//! An unfinished operation must not hold its socket forever, and must not affect other clients or its own session.
 
 #![allow(
     clippy::unwrap_used,
@@ -20,7 +19,7 @@ use support::{
     wire::{Connection, Frame, WebSocket, exchange, get, polling, post},
 };
 
-/// WebSockets that are closed and not let go.
+/// The number of WebSockets that the server closes while the client keeps the TCP connection open.
 const CLOSED: u32 = 20;
 
 #[test]
@@ -42,11 +41,14 @@ fn a_websocket_that_was_closed_is_let_go_although_its_peer_is_not_done() {
         assert!(matches!(socket.next(), Frame::Close(_)));
         sockets.push(socket);
     }
-    assert!(descriptors(&node) >= before + f64::from(CLOSED), "nothing was held: nothing was tested");
+    assert!(
+        descriptors(&node) >= before + f64::from(CLOSED),
+        "the node held no closed socket, so the test proves nothing"
+    );
     let mut seconds = 0;
     while descriptors(&node) >= before + f64::from(CLOSED / 2) {
-        assert!(seconds < 15, "closed WebSockets are held");
-        // They are not even quiet.
+        assert!(seconds < 15, "closed WebSockets were not released");
+        // Keep sending, so that the sockets are not merely idle.
         sockets.iter_mut().for_each(|socket| socket.text("4x"));
         sleep(Duration::from_secs(1));
         seconds += 1;
@@ -61,9 +63,9 @@ fn a_body_that_does_not_come_is_given_up_and_its_session_goes_on() {
     let mut slow = Connection::open(node.clients);
     let whole = post(&query, &[b'4'; 1_000]);
     slow.send(&whole[..whole.len() - 1]);
-    let answer = slow.answer().expect("an answer before the connection ends");
+    let answer = slow.answer().expect("a response before the connection ends");
     assert_eq!(answer.status, 408);
-    assert!(slow.answer().is_none(), "the connection goes on in the middle of a body");
+    assert!(slow.answer().is_none(), "the connection stayed open after an incomplete body");
     assert_eq!(exchange(node.clients, &post(&query, b"40")).unwrap().body, "ok");
     assert!(exchange(node.clients, &get(&query)).unwrap().body.starts_with("40{"));
     node.stop().unwrap();

@@ -1,6 +1,6 @@
-//! What the documentation shows of Rust is code that is compiled and tested.
+//! Checks that the Rust code in the documentation is compiled and tested.
 //!
-//! Invariant: every `rust` block, and every line of code in a table, stands in one of the examples, line for line.
+//! Every `rust` block, and every line of code in a table, must appear line for line in one of the examples.
 
 #![expect(clippy::unwrap_used, reason = "helpers of tests fail the test that called them")]
 
@@ -16,7 +16,7 @@ fn lines(text: &str) -> Vec<&str> {
     text.lines().map(str::trim).filter(|line| !line.is_empty()).collect()
 }
 
-/// The pieces of Rust in a page.
+/// The Rust snippets in a Markdown page.
 fn pieces(page: &str) -> Vec<Vec<&str>> {
     let blocks = page.split("```rust\n").skip(1).filter_map(|rest| rest.split("```").next()).map(lines);
     let cells = page.lines().filter_map(|line| line.rsplit_once("| `")?.1.strip_suffix("` |"));
@@ -32,9 +32,9 @@ fn what_the_pages_show_of_rust_stands_in_the_examples() {
         let text = read(page);
         for piece in pieces(&text) {
             let stands = |example: &String| lines(example).windows(piece.len()).any(|window| window == piece);
-            assert!(examples.iter().any(stands), "{page} shows what no example has: {piece:#?}");
+            assert!(examples.iter().any(stands), "{page} has a snippet that is in no example: {piece:#?}");
             shown += 1;
         }
     }
-    assert!(shown >= 18, "only {shown} pieces were found: the pages are written differently now");
+    assert!(shown >= 18, "only {shown} snippets were found; the format of the pages may have changed");
 }

@@ -1,6 +1,7 @@
-//! A member that does not read, in a room that says much that is volatile (`mesh.md` (i)): the real program over real sockets.
+//! Tests of a member that does not read, in a room with many volatile messages, against a real node process.
 //!
-//! Invariants checked: it misses volatile messages and nothing else, and is not cut off while the log has its place; whoever reads misses nothing.
+//! The slow member misses only volatile messages, and stays connected while the room's log still holds its position.
+//! Members that read miss nothing.
 
 #![allow(clippy::unwrap_used, clippy::wildcard_enum_match_arm, reason = "a test may panic")]
 
@@ -13,14 +14,14 @@ use support::{
     wire::{WebSocket, exchange, get, polling, post},
 };
 
-/// Together beyond what anybody may be behind.
+/// The total size of these messages exceeds a member's send queue limit.
 const MESSAGES: usize = 400;
 const BYTES: usize = 16 * 1024;
-/// Every so many-th message has an order.
+/// One in this many messages is not volatile.
 const ORDERED_EVERY: usize = 50;
 const JOIN: &str = r#"420["room:join",{"room":"r"}]"#;
 
-/// Publishes them all; the publisher is a member that reads. The last one goes to the whole namespace.
+/// Publishes all messages from a member that reads. The last message goes to the whole namespace.
 fn talk(node: &Node) {
     let mut publisher = WebSocket::connected(node.clients);
     publisher.ask("room:join", r#"{"room":"r"}"#);
@@ -39,7 +40,8 @@ fn number(packet: &str) -> Option<usize> {
     packet.strip_prefix(r#"42["m","#)?.split(',').next()?.parse().ok()
 }
 
-/// Lets the room talk, and then the laggard read its `next` packets.
+/// Publishes the messages, then reads the slow member's packets with `next` and checks that only volatile ones are
+/// missing.
 fn misses_only_what_is_volatile(node: &Node, mut next: impl FnMut() -> String) {
     talk(node);
     let mut got = Vec::new();

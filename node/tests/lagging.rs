@@ -1,8 +1,9 @@
-//! Members that read slowly, or not at all, in a room that others read well: the real program over real sockets.
+//! Tests of slow consumers (laggards) in a room with fast readers, against a real node process and with every parser.
 //!
-//! Invariants checked: nobody else waits for a laggard; a laggard that reads again has missed nothing and sees everything
-//! in order; one that never reads is cut off, and counted; all that whichever parser a member uses. What a program says
-//! volatilely is lost by whoever has not taken what came before, and by nobody else.
+//! - Other members never wait for a laggard.
+//! - A laggard that resumes reading receives every message in order.
+//! - A member that never reads is disconnected and counted.
+//! - A volatile emit from the handler is dropped only for clients that have unsent data.
 
 #![allow(
     clippy::unwrap_used,
@@ -24,15 +25,15 @@ use support::{
     wire::{FRESH_WEBSOCKET, Frame, WebSocket, exchange, frame, get, polling, post},
 };
 
-/// More than the kernel's buffers of a loopback connection hold, less than a connection may be behind.
+/// Enough messages to fill the kernel buffers of a loopback connection, but not a large send queue.
 const MESSAGES: usize = 400;
 const BYTES: usize = 16 * 1024;
 const LIMITS: DecoderLimits = DecoderLimits { attachments: 0, bytes: 1 << 20, name_bytes: 256, json_depth: 16 };
 
-/// Clients of Socket.IO 1 and 2 are members like others.
+/// Enables Socket.IO 1 and 2 clients, so that their parser is tested too.
 const OLD: (&str, &str) = ("STARLING_SOCKETIO__ALLOW_EIO3", "true");
 
-/// A client in `/` that speaks through one of the parsers.
+/// A client in `/` that uses one of the parsers.
 struct Client {
     socket: WebSocket,
     parser: Parser,
@@ -65,24 +66,24 @@ impl Client {
         self.ask(format!(r#"["room:publish",{{"room":"r","event":"e","args":[{n},"{filler}"]}}]"#));
     }
 
-    /// Has the program of the `verbs` example say something back: `n`, and a filler.
+    /// Emits the event `how`, which makes the `verbs` example echo `n` and the filler.
     fn have_said(&mut self, how: &str, n: usize, filler: &str) {
         let args = Args::text(format!(r#"["{how}",{n},"{filler}"]"#));
         self.send(&Packet::Event { nsp: "/".into(), id: None, args });
     }
 
-    /// What the program said back.
+    /// Reads the next echo and returns its number.
     fn expect_said(&mut self) -> usize {
         loop {
-            let Some(Packet::Event { args, .. }) = self.receive() else { panic!("nothing is said") };
-            // It also says hello.
+            let Some(Packet::Event { args, .. }) = self.receive() else { panic!("expected an echo event") };
+            // Skip other events, such as the example's `hello`.
             if let Some(said) = args.json.strip_prefix(r#"["back","#) {
                 return said[..said.find(',').unwrap()].parse().unwrap();
             }
         }
     }
 
-    /// Emits an event that must be answered with `ok`.
+    /// Emits an event and expects an ack with `ok`.
     fn ask(&mut self, args: String) {
         self.send(&Packet::Event { nsp: "/".into(), id: Some(0), args: Args::text(args) });
         let Some(Packet::Ack { args, .. }) = self.receive() else { panic!("no ack") };
@@ -115,7 +116,7 @@ impl Client {
     }
 }
 
-/// A member for each parser.
+/// Joins one member for each parser.
 fn members(node: &Node) -> Vec<Client> {
     Parser::ALL.into_iter().map(|parser| Client::join(node, parser)).collect()
 }
@@ -129,7 +130,11 @@ fn a_laggard_misses_nothing_and_delays_nobody() {
         publisher.publish(n);
         readers.iter_mut().for_each(|reader| reader.expect_event(n));
     }
-    assert_eq!(metric(&node, "starling_lagging_members"), 3.0, "not everybody lagged: something was not tested");
+    assert_eq!(
+        metric(&node, "starling_lagging_members"),
+        3.0,
+        "not all three members lagged, so a parser was not tested"
+    );
     for laggard in &mut laggards {
         (0..MESSAGES).for_each(|n| laggard.expect_event(n));
     }
@@ -155,12 +160,12 @@ fn who_never_reads_is_cut_off_and_counted() {
             assert!(args.json.starts_with(&format!(r#"["e",{seen},"#)), "a gap before the end");
             seen += 1;
         }
-        assert!(seen < MESSAGES, "it was not cut off");
+        assert!(seen < MESSAGES, "the laggard was not disconnected");
     }
     node.stop().unwrap();
 }
 
-/// Bytes that the kernel holds for the node's clients.
+/// The bytes in the kernel's send queues of the node's client sockets.
 fn in_the_kernel(node: &Node) -> u32 {
     let sockets = procfs::net::tcp().unwrap();
     sockets.iter().filter(|socket| socket.local_address == node.clients).map(|socket| socket.tx_queue).sum()
@@ -177,7 +182,7 @@ fn a_burst_waits_in_the_room_and_not_in_the_kernel_and_only_who_does_not_catch_u
     assert!((1..2 * 128 * 1024).contains(&held), "the kernel holds {held} bytes for two members");
     (0..BURST).for_each(|n| late.expect_event(n));
     std::thread::sleep(std::time::Duration::from_secs(4));
-    until("the end of a laggard", || metric(&node, "starling_slow_consumers_closed_total") == 1.0);
+    until("the laggard to be disconnected", || metric(&node, "starling_slow_consumers_closed_total") == 1.0);
     let last = std::iter::repeat_with(|| stalled.socket.next()).find(|frame| !matches!(frame, Frame::Text(_)));
     assert!(matches!(last, Some(Frame::Close(Some(1008)))), "{last:?}");
     publisher.publish(BURST);
@@ -185,7 +190,7 @@ fn a_burst_waits_in_the_room_and_not_in_the_kernel_and_only_who_does_not_catch_u
     node.stop().unwrap();
 }
 
-/// How often something volatile was left out.
+/// The number of volatile messages dropped so far.
 fn left_out(node: &Node) -> f64 {
     metric(node, r#"starling_dropped_total{reason="volatile"}"#)
 }
@@ -202,19 +207,19 @@ fn a_laggard_loses_what_is_volatile_and_nothing_else_and_whoever_keeps_up_loses_
         while metric(&node, "starling_lagging_members") == 0.0 {
             (said..said + 20).for_each(|n| laggard.have_said("back", n, &filler));
             said += 20;
-            assert!(said < 20 * MESSAGES, "nobody lags");
+            assert!(said < 20 * MESSAGES, "the client never started lagging");
         }
         (said..said + VOLATILE).for_each(|n| laggard.have_said("back if idle", n, ""));
         laggard.have_said("back", said + VOLATILE, "");
-        until("everything volatile is left out", || left_out(&node) - before >= VOLATILE as f64);
-        // Somebody else's lag is no reason.
+        until("all volatile events to be dropped", || left_out(&node) - before >= VOLATILE as f64);
+        // Another client's lag must not cause drops for this reader.
         for n in 0..VOLATILE {
             reader.have_said("back if idle", n, &filler);
             assert_eq!(reader.expect_said(), n);
         }
         (0..said).for_each(|n| assert_eq!(laggard.expect_said(), n));
-        assert_eq!(laggard.expect_said(), said + VOLATILE, "what was volatile came, or what was not did not");
-        // Who has caught up is a laggard no more.
+        assert_eq!(laggard.expect_said(), said + VOLATILE, "a volatile event arrived, or a normal one was lost");
+        // After catching up, the client receives volatile events again.
         laggard.have_said("back if idle", 1, "");
         assert_eq!(laggard.expect_said(), 1);
         assert_eq!(left_out(&node) - before, VOLATILE as f64, "{parser:?}");

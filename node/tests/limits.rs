@@ -1,7 +1,7 @@
-//! Every limit of a client (`reliability.md` 4.4): the real program over real sockets, one row for each.
+//! Tests of every client limit, against a real node process.
 //!
-//! Invariants checked: whoever goes beyond a limit is told so and counted under its word; whoever keeps to it, or comes back
-//! to it, notices nothing.
+//! A client that exceeds a limit gets a refusal, which is counted under that limit's metric label. A client that stays
+//! within the limit, or returns to it, is unaffected.
 
 #![allow(
     clippy::unwrap_used,
@@ -24,21 +24,22 @@ use support::{
     wire::{Answer, Connection, FRESH_WEBSOCKET, Frame, WebSocket, exchange, frame, get, polling, post, upgrade},
 };
 
-/// A request for a WebSocket with more headers.
+/// A WebSocket upgrade request with extra headers.
 fn upgrade_with(headers: &[(&str, &str)]) -> Vec<u8> {
     let request = String::from_utf8(upgrade(FRESH_WEBSOCKET, &[])).unwrap();
     let more: String = headers.iter().map(|(name, value)| format!("{name}: {value}\r\n")).collect();
     request.replacen("\r\n\r\n", &format!("\r\n{more}\r\n"), 1).into_bytes()
 }
 
-/// The answer to a request, and the connection it came on.
+/// Sends a request on a new connection, and returns the response and the connection.
 fn ask(node: &Node, request: &[u8]) -> (Answer, Connection) {
     let mut connection = Connection::open(node.clients);
     connection.send(request);
     (connection.answer().expect("an answer"), connection)
 }
 
-/// What is refused is counted at the end of a turn, which may come after the answer.
+/// Asserts the number of refusals for `reason`. It waits, because metrics are updated at the end of a turn, which may
+/// be after the response.
 fn counts(node: &Node, reason: &str, times: f64) {
     until(&format!("{times} of {reason}"), || rejected(node, reason) >= times);
     assert_eq!(rejected(node, reason), times, "{reason}");
@@ -79,10 +80,10 @@ fn an_address_may_have_so_many_connections_and_gets_one_back_for_one_that_ends()
 #[test]
 fn sockets_that_ask_for_nothing_count_for_their_address_too() {
     let node = Node::start_with(&[("STARLING_LIMITS__PER_IP", "3")]);
-    // Which of them is too much depends on who of the node's threads is first.
+    // Which connection exceeds the limit depends on the scheduling of the node's threads.
     let idle: Vec<Connection> = (0..4).map(|_| Connection::open(node.clients)).collect();
     let told: Vec<u16> = idle.into_iter().filter_map(|mut idle| idle.answer()).map(|answer| answer.status).collect();
-    assert_eq!(told, [429], "one of four is told so without having asked");
+    assert_eq!(told, [429], "one of four gets a 429 without sending a request");
     until("a place", || exchange(node.clients, &get("EIO=4&transport=polling")).is_some_and(|a| a.status == 200));
     node.stop().unwrap();
 }
@@ -126,7 +127,7 @@ fn an_address_whose_clients_are_not_who_they_say_too_often_is_barred_and_nothing
         let refusal = connect(&mut stranger, "40/members,");
         assert!(refusal.contains(r#""code":"unauthorized""#), "refusal {n}: {refusal}");
     }
-    // Three are let pass, and the fourth was one too many: now the right words are of no use either.
+    // Three failures are allowed and the fourth exceeded the limit, so valid credentials are now refused too.
     for socket in [&mut stranger, &mut member] {
         let refusal = connect(socket, known);
         assert!(refusal.contains(r#""code":"rate_limited""#), "{refusal}");
@@ -137,7 +138,7 @@ fn an_address_whose_clients_are_not_who_they_say_too_often_is_barred_and_nothing
         assert_eq!((answer.status, answer.header("retry-after")), (429, Some("5")), "{}", answer.body);
     }
     counts(&node, "failed_auth", 4.0);
-    assert!(member.ask("rooms", "null").contains("announcements"), "who is in goes on");
+    assert!(member.ask("rooms", "null").contains("announcements"), "a connected client is unaffected");
     node.stop().unwrap();
 }
 
@@ -156,7 +157,7 @@ fn behind_a_trusted_proxy_clients_are_told_apart_and_nobody_else_is_believed() {
     let from = |client: &str| ask(&node, &upgrade_with(&[("X-Forwarded-For", client)]));
     let open: Vec<_> = ["192.0.2.1", "192.0.2.2"].map(from).into();
     assert!(open.iter().all(|(answer, _)| answer.status == 101));
-    assert_eq!(from("192.0.2.3").0.status, 429, "a header of anybody was believed");
+    assert_eq!(from("192.0.2.3").0.status, 429, "a header from an untrusted address was used");
     node.stop().unwrap();
 }
 
@@ -188,7 +189,7 @@ fn a_balancer_that_only_passes_bytes_on_names_its_clients_and_nobody_else_may() 
     assert_eq!(refused.status, 400);
     assert!(refused.body.contains("server.trusted_proxies"), "{}", refused.body);
     counts(&node, "proxy_protocol", 1.0);
-    assert_eq!(ask(&node, &upgrade).0.status, 101, "who speaks for himself");
+    assert_eq!(ask(&node, &upgrade).0.status, 101, "a direct client needs no PROXY header");
     node.stop().unwrap();
 }
 
@@ -352,7 +353,7 @@ fn attachments_that_do_not_come_are_not_waited_for() {
 fn a_message_comes_in_few_pieces_and_in_time() {
     let node = Node::start_with(&[("STARLING_LIMITS__ASSEMBLY_TIMEOUT", "1s"), ("STARLING_LIMITS__FRAGMENTS", "8")]);
     let text = r#"420["room:leave",{"room":"r"}]"#;
-    // In pieces, slowly, with a silence after it: nothing of that is too much.
+    // A fragmented, slow message followed by an idle period is within the limits.
     let mut socket = WebSocket::connected(node.clients);
     socket.raw(&frame(0x01, &text.as_bytes()[..5]));
     sleep(Duration::from_millis(600));
@@ -419,10 +420,10 @@ fn who_takes_nothing_for_long_enough_is_cut_off_however_little_waits() {
     while sent < 5 || metric(&node, "starling_lagging_members") == 0.0 {
         publisher.ask("room:publish", &argument);
         sent += 1;
-        assert!(sent < 300, "nobody lags");
+        assert!(sent < 300, "the client never started lagging");
     }
-    until("the end of a laggard", || metric(&node, "starling_slow_consumers_closed_total") == 1.0);
-    // The counter rises at once, these when the turn ends.
+    until("the laggard to be disconnected", || metric(&node, "starling_slow_consumers_closed_total") == 1.0);
+    // The counter is updated immediately, but these gauges only at the end of the turn.
     let gauges = || ["starling_sockets", "starling_lagging_members"].map(|name| metric(&node, name));
     until("only the publisher is left", || gauges() == [1.0, 0.0]);
     publisher.ask("room:publish", &argument);

@@ -1,6 +1,6 @@
-//! However a network cuts and joins what a client sends by WebSocket: the real program over real sockets.
+//! Tests that WebSocket input is handled correctly however TCP splits or coalesces it, against a real node process.
 //!
-//! Invariants checked: every message is heard once and in order, whatever comes with it or is missing of it.
+//! Every message must be processed once and in order.
 
 #![allow(
     clippy::unwrap_used,
@@ -16,7 +16,7 @@ use support::{
     wire::{Connection, FRESH_WEBSOCKET, Frame, WebSocket, frame, upgrade},
 };
 
-/// An event that is answered, the frame of it.
+/// The frame of an event that requests an ack with this id.
 fn leave(id: usize) -> Vec<u8> {
     frame(0x81, format!(r#"42{id}["room:leave",{{"room":"{}"}}]"#, "r".repeat(id)).as_bytes())
 }

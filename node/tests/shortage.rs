@@ -1,7 +1,7 @@
-//! Too little of what the machine gives: the real program with few descriptors, and under a low limit of memory.
+//! Tests of resource exhaustion: a real node process with few file descriptors, or with a low memory limit.
 //!
-//! Invariants checked: the process lives and answers its operator; whoever is refused is told so; whoever is served already
-//! goes on; what is given up is given up in the documented order; it ends when the shortage ends.
+//! The process must stay alive and keep serving the admin port and its existing clients. Refused clients get an
+//! explicit response. Load is shed in the documented order, and the node recovers when the shortage ends.
 
 #![allow(
     clippy::unwrap_used,
@@ -19,7 +19,7 @@ use support::{
     wire::{Connection, FRESH_WEBSOCKET, Frame, WebSocket, exchange, get, polling, post, upgrade},
 };
 
-/// Between looks at the node, each some 800 KB of messages apart.
+/// The pause before each reading of the metrics. About 800 KB of messages are published between two readings.
 const FLOOD_PAUSE: std::time::Duration = std::time::Duration::from_millis(50);
 
 #[test]
@@ -40,7 +40,7 @@ fn a_node_short_of_descriptors_refuses_newcomers_serves_the_rest_and_its_operato
     assert!(refusal.body.contains("descriptors"), "{}", refusal.body);
     assert!(members.len() >= 20, "{} clients fit", members.len());
 
-    // Many more knock at once, and stay: the operator still gets an answer.
+    // The admin port must respond even while many more connections are opened and held.
     let crowd: Vec<Connection> = (0..200).map(|_| Connection::open(node.clients)).collect();
     node.check().unwrap();
     until("the count", || rejected(&node, "descriptors") >= 100.0);
@@ -75,7 +75,8 @@ fn a_node_short_of_memory_gives_up_one_thing_after_the_other_and_lives() {
     let mut levels = vec![0];
     let mut refusals = Vec::new();
     for n in 0.. {
-        // What the laggard does not read is given up with him, and history takes a quarter; the newest of each room stays.
+        // Use many rooms. The laggard's backlog is freed when it is disconnected and history is limited to a quarter of
+        // the memory, but the newest message of each room is retained.
         let room = if n % 4 == 0 { "r".to_owned() } else { format!("r{n}") };
         let answer = publisher.ask("room:publish", &flood(&room, false));
         if answer.contains("\"overloaded\"") {
@@ -86,7 +87,7 @@ fn a_node_short_of_memory_gives_up_one_thing_after_the_other_and_lives() {
         if n % 16 > 0 && refusals.is_empty() {
             continue;
         }
-        // Memory is looked at five times a second: the flood is slow enough for no level to be over between two looks.
+        // The node samples its memory five times a second. Publish slowly enough that no pressure level is skipped.
         std::thread::sleep(FLOOD_PAUSE);
         #[expect(clippy::cast_possible_truncation, reason = "0 to 5")]
         let level = metric(&node, "starling_memory_pressure") as i64;
@@ -99,7 +100,8 @@ fn a_node_short_of_memory_gives_up_one_thing_after_the_other_and_lives() {
         }
     }
     assert!(refusals[0].contains("\"retry_ms\":"), "{}", refusals[0]);
-    // Newcomers first, messages last; between them the laggard's end may have helped for a while.
+    // New connections are refused first and publishes last. In between, disconnecting the laggard may lower the level
+    // for a while.
     assert!(levels.starts_with(&[0, 1]) && levels.ends_with(&[5]) && levels.len() >= 4, "{levels:?}");
 
     let newcomer = WebSocket::open(node.clients, FRESH_WEBSOCKET).err().flatten().expect("a refusal");
@@ -109,9 +111,9 @@ fn a_node_short_of_memory_gives_up_one_thing_after_the_other_and_lives() {
     until("the end of the polling session", || {
         metric(&node, r#"starling_connections_closed_total{reason="overloaded"}"#) == 1.0
     });
-    until("the end of the laggard", || metric(&node, "starling_slow_consumers_closed_total") == 1.0);
+    until("the laggard to be disconnected", || metric(&node, "starling_slow_consumers_closed_total") == 1.0);
     assert!(rejected(&node, "memory") >= 3.0);
-    // What costs nothing goes on.
+    // Requests that need no memory still succeed.
     assert!(publisher.ask("room:leave", r#"{"room":"r"}"#).contains("\"ok\":true"));
     node.check().unwrap();
     node.stop().unwrap();
@@ -119,13 +121,14 @@ fn a_node_short_of_memory_gives_up_one_thing_after_the_other_and_lives() {
 
 #[test]
 fn a_level_that_was_high_is_left_when_the_load_is_gone() {
-    /// How long messages are kept, here.
+    /// The history TTL in this test.
     const TTL: &str = "15s";
-    /// From the end of the load on: messages expire, and what slots keep is swept within half a minute.
+    /// The time allowed after the load ends: the TTL, plus half a minute for the slots to sweep expired messages.
     const BACK_TO_NORMAL: std::time::Duration = std::time::Duration::from_secs(15 + 30);
     const LOOK_EVERY: std::time::Duration = std::time::Duration::from_millis(500);
     const PUBLISHES: usize = 50;
-    // Where sessions can come back, messages are kept for at least as long as they may be away.
+    // This configuration has no connection state recovery, which would retain messages for at least the recovery
+    // window.
     let file = "[limits]\nmessages_per_second = 0\nbytes_per_second = \"0B\"\n\n[[namespace]]\nname = \"/\"\n\
                 allow_publish = \"anonymous\"\n";
     let settings = [
@@ -162,7 +165,7 @@ fn a_level_that_was_high_is_left_when_the_load_is_gone() {
     });
     assert!(normal, "level {} with {} bytes resident, {full} at the highest", level(), resident());
     println!("{before} bytes before, {full} at the highest, {} when the level was normal again", resident());
-    assert!(WebSocket::open(node.clients, FRESH_WEBSOCKET).is_ok(), "newcomers are welcome again");
+    assert!(WebSocket::open(node.clients, FRESH_WEBSOCKET).is_ok(), "new connections are accepted again");
     node.stop().unwrap();
 }
 
@@ -172,7 +175,8 @@ fn what_a_burst_needed_goes_back_to_the_system() {
     let node = Node::start_with(&[("STARLING_STORE__KIND", "memory")]);
     let resident = || metric(&node, "process_resident_memory_bytes");
     let before = resident();
-    // Each holds the beginning of a message. Those who come in between stay, and with them a piece of every part of the heap.
+    // Each burst connection holds an incomplete message. The connections opened in between stay open, which fragments
+    // the heap.
     let (mut burst, mut staying) = (Vec::new(), Vec::new());
     for _ in 0..400 {
         let mut socket = WebSocket::connected(node.clients);

@@ -1,7 +1,7 @@
-//! TLS on the client port: the real program, clients that check certificates.
+//! Tests of TLS on the client port, against a real node process and with clients that verify certificates.
 //!
-//! Invariants checked: nothing but TLS gets in, and is told so; a certificate changes under open connections and none of them
-//! notices; one that cannot serve changes nothing.
+//! Plain-text clients are refused with an explanation. Reloading the certificate does not affect open connections, and
+//! an unusable certificate is ignored.
 
 #![allow(
     clippy::unwrap_used,
@@ -33,11 +33,12 @@ use support::{
 };
 use tempfile::TempDir;
 
-/// Clients that are there while the certificate changes.
+/// The number of clients that are connected while the certificate changes.
 const CLIENTS: usize = 50;
 const POLLING: &str = "EIO=4&transport=polling";
 
-/// A folder as Kubernetes mounts a secret: the files are links into a folder that is swapped as a whole.
+/// A directory laid out like a Kubernetes secret mount: the files are symlinks into a directory that is swapped
+/// atomically.
 struct Secret {
     dir: TempDir,
     versions: u32,
@@ -54,7 +55,7 @@ impl Secret {
         (secret, cert)
     }
 
-    /// Another certificate and its key.
+    /// Installs a new certificate and key, and returns the certificate.
     fn renew(&mut self) -> CertificateDer<'static> {
         let made = rcgen::generate_simple_self_signed(["localhost".to_owned()]).unwrap();
         self.swap(&made.cert.pem(), &made.signing_key.serialize_pem());
@@ -84,7 +85,7 @@ impl Secret {
     }
 }
 
-/// A connection that trusts this certificate and no other; nothing if the handshake fails.
+/// Opens a TLS connection that trusts only this certificate; `None` if the handshake fails.
 fn dial(
     node: &Node,
     trusted: &CertificateDer<'static>,
@@ -143,7 +144,7 @@ fn a_balancer_names_its_client_before_the_handshake() {
     tcp.write_all(b"PROXY TCP4 192.0.2.1 10.0.0.9 4711 3000\r\n").unwrap();
     let stream = shake_hands(tcp, &cert, rustls::ALL_VERSIONS).expect("a handshake");
     WebSocket::connected_over(Connection::over(stream));
-    assert!(dial(&node, &cert, rustls::ALL_VERSIONS).is_none(), "nobody was named");
+    assert!(dial(&node, &cert, rustls::ALL_VERSIONS).is_none(), "a connection without a PROXY header must fail");
     until("its count", || rejected(&node, "proxy_protocol") == 1.0);
     node.stop().unwrap();
 }
@@ -159,8 +160,8 @@ fn who_speaks_no_tls_is_told_what_to_do_and_who_is_slow_is_not_waited_for() {
 
     let mut slow = socket(node.clients).unwrap();
     slow.write_all(&[22, 3, 1]).unwrap();
-    // The read's own patience is longer than the node's.
-    assert_eq!(slow.read(&mut [0; 16]).expect("half a handshake is waited for"), 0);
+    // The read timeout is longer than the node's handshake timeout.
+    assert_eq!(slow.read(&mut [0; 16]).expect("the node must close an incomplete handshake"), 0);
     until("its count", || rejected(&node, "tls") == 2.0);
     open(&node, &cert);
     node.stop().unwrap();
@@ -180,7 +181,7 @@ fn a_certificate_changes_under_fifty_clients_and_one_that_cannot_serve_changes_n
 
     let new = secret.renew();
     until("the new certificate", || reloads(&node, "replaced") == 1.0);
-    assert!(dial(&node, &old, rustls::ALL_VERSIONS).is_none(), "the old certificate is still shown");
+    assert!(dial(&node, &old, rustls::ALL_VERSIONS).is_none(), "the old certificate is still served");
     let mut publisher = WebSocket::connected_over(open(&node, &new));
 
     secret.swap("no certificate", "no key");
@@ -214,15 +215,15 @@ fn a_laggard_behind_tls_misses_nothing() {
     let mut publisher = WebSocket::connected_over(open(&node, &cert));
     let filler = "x".repeat(100_000);
     let mut n = 0;
-    // Until the kernel takes no more; the socket's own limit is far from reached.
+    // Publish until the kernel buffer is full, which is far below the connection's queue limit.
     while metric(&node, "starling_lagging_members") == 0.0 {
         publisher.text(&format!(r#"421["room:publish",{{"room":"r","event":"e","args":[{n},"{filler}"]}}]"#));
         assert!(matches!(publisher.packet(), Frame::Text(ack) if ack.contains("\"ok\":true")));
         n += 1;
-        assert!(n < 300, "nobody lags");
+        assert!(n < 300, "the client never started lagging");
     }
     for expected in 0..n {
-        let Frame::Text(event) = laggard.packet() else { panic!("cut off before {expected}") };
+        let Frame::Text(event) = laggard.packet() else { panic!("disconnected before message {expected}") };
         assert!(event.starts_with(&format!(r#"42["e",{expected},"#)), "{}", &event[..30]);
     }
     until("an end of the lag", || metric(&node, "starling_lagging_members") == 0.0);
@@ -237,7 +238,7 @@ fn files_that_cannot_serve_end_the_start_with_78_and_a_sentence() {
     let write = |name: &str, text: &str| {
         let path = dir.path().join(name);
         fs::write(&path, text).unwrap();
-        // Others must not read keys: the node would say so, on a line of its own.
+        // A key file that others can read would add a warning line to the output.
         fs::set_permissions(&path, fs::Permissions::from_mode(0o600)).unwrap();
         path
     };

@@ -1,7 +1,5 @@
-//! The rules of Engine.IO and Socket.IO that concern time, order and the end of things, on real sockets. What is malformed
-//! or refused has its rows in `bad_input`; here clients do nothing wrong, or the wrong thing at a certain moment.
-//!
-//! Invariants checked: sections 1, 3, 4, 6 and 7 of the protocol notes; each test names its rule.
+//! Tests of the Engine.IO and Socket.IO rules for timing, ordering and closing, on real sockets: handshake, heartbeat,
+//! upgrade, close, namespaces and legacy clients. Malformed input is tested in `bad_input`.
 
 #![allow(
     clippy::unwrap_used,
@@ -24,9 +22,9 @@ use support::{
     wire::{Answer, Connection, FRESH_WEBSOCKET, Frame, WebSocket, exchange, get, polling, post},
 };
 
-/// Nobody is in a hurry unless the test is about that.
+/// A long connect timeout, so that it does not interfere with the tests.
 const CALM: [(&str, &str); 1] = [("STARLING_SOCKETIO__CONNECT_TIMEOUT", "60s")];
-/// The pace of the official test suites.
+/// The heartbeat settings of the official test suites.
 const BRISK: [(&str, &str); 3] =
     [CALM[0], ("STARLING_SOCKETIO__PING_INTERVAL", "300ms"), ("STARLING_SOCKETIO__PING_TIMEOUT", "200ms")];
 /// What a loaded machine may add to a deadline.
@@ -40,8 +38,8 @@ fn send(to: SocketAddr, query: &str, body: &str) -> Answer {
     exchange(to, &post(query, body.as_bytes())).expect("an answer to a POST")
 }
 
-/// A poll that is under way: its session has seen it, because a request behind it on another connection is answered only
-/// once the shard has taken both.
+/// Starts a poll and returns its connection. A few POSTs follow on other connections, so that the shard has received
+/// the poll when this returns.
 fn open_poll(to: SocketAddr, query: &str) -> Connection {
     let mut connection = Connection::open(to);
     connection.send(&get(query));
@@ -56,7 +54,7 @@ fn is_unknown(answer: &Answer) -> bool {
     answer.status == 400 && answer.body == r#"{"code":1,"message":"Session ID unknown"}"#
 }
 
-/// How long something took.
+/// Runs `work` and measures its duration.
 fn timed<T>(work: impl FnOnce() -> T) -> (T, Duration) {
     let begin = SystemTime::UNIX_EPOCH.elapsed().unwrap();
     let result = work();
@@ -68,7 +66,7 @@ fn object(packet: &str) -> Value {
     serde_json::from_str(&packet[packet.find('{').expect("an object")..]).unwrap()
 }
 
-/// An event that is answered at once with its own number.
+/// An event that is acknowledged immediately, with ack id `n`.
 fn question(n: usize) -> String {
     format!(r#"42{n}["room:leave",{{"room":"never joined"}}]"#)
 }
@@ -78,7 +76,7 @@ fn number_of(ack: &str) -> usize {
     digits[..digits.find('[').unwrap()].parse().unwrap()
 }
 
-// 1: requests and open packet.
+// Requests and the open packet.
 
 #[test]
 fn the_open_packet_has_five_keys_and_answers_have_the_headers_of_the_reference() {
@@ -97,7 +95,7 @@ fn the_open_packet_has_five_keys_and_answers_have_the_headers_of_the_reference()
     node.stop().unwrap();
 }
 
-// 3: heartbeat.
+// The heartbeat.
 
 #[test]
 fn pings_come_300_ms_after_each_pong_and_silence_of_200_ms_is_the_end() {
@@ -113,7 +111,7 @@ fn pings_come_300_ms_after_each_pong_and_silence_of_200_ms_is_the_end() {
     }
     let (ping, waited) = timed(|| socket.next().into_text());
     assert_eq!(ping, "2");
-    assert!(waited > Duration::from_millis(250), "an answer does not start the interval anew: {waited:?}");
+    assert!(waited > Duration::from_millis(250), "a pong did not restart the interval: {waited:?}");
     let (end, waited) = timed(|| socket.next());
     assert!(matches!(end, Frame::Close(None)), "{end:?}");
     assert!(waited > Duration::from_millis(150) && waited < Duration::from_millis(200) + SLACK, "{waited:?}");
@@ -129,7 +127,7 @@ fn a_poll_brings_the_ping_and_who_neither_polls_nor_answers_is_gone() {
         assert_eq!(send(node.clients, &query, "3").body, "ok");
     }
     assert_eq!(poll(node.clients, &query).body, "2");
-    assert_eq!(poll(node.clients, &query).body, "1", "the open poll learns that the time is over");
+    assert_eq!(poll(node.clients, &query).body, "1", "the pending poll receives the close packet");
     assert!(is_unknown(&poll(node.clients, &query)));
     let silent = polling(node.clients);
     std::thread::sleep(Duration::from_millis(500) + SLACK);
@@ -137,7 +135,7 @@ fn a_poll_brings_the_ping_and_who_neither_polls_nor_answers_is_gone() {
     node.stop().unwrap();
 }
 
-// 4: upgrade.
+// The upgrade to WebSocket.
 
 #[test]
 fn probe_and_upgrade_back_to_back_release_the_open_poll() {
@@ -176,7 +174,8 @@ fn a_poll_that_comes_while_probing_is_released_soon() {
     node.stop().unwrap();
 }
 
-/// Questions go by POST until the switch and by WebSocket after it; their answers come by the one and the other, in order.
+/// Events are sent by POST before the upgrade and by WebSocket after it. Their acks must arrive in order across both
+/// transports.
 #[test]
 fn the_switch_loses_and_reorders_nothing_in_either_direction() {
     const BEFORE: usize = 40;
@@ -193,7 +192,7 @@ fn the_switch_loses_and_reorders_nothing_in_either_direction() {
             if n == turn * 10 {
                 socket.text("2probe");
             }
-            // Some answers are fetched, others wait for the switch.
+            // Some acks are fetched by polling; the others wait for the upgrade.
             if n % 7 == turn {
                 seen.extend(poll(node.clients, &query).body.split('\x1e').filter(|it| *it != "6").map(number_of));
             }
@@ -209,7 +208,7 @@ fn the_switch_loses_and_reorders_nothing_in_either_direction() {
     node.stop().unwrap();
 }
 
-// 5 and 6: doubled and given-up requests, closes.
+// Overlapping requests and closing.
 
 #[test]
 fn a_close_packet_releases_the_open_poll_with_a_noop() {
@@ -227,7 +226,7 @@ fn a_second_poll_is_refused_and_ends_the_session_and_the_first_with_a_close() {
     let node = Node::start_with(&CALM);
     for _ in 0..30 {
         let query = polling(node.clients);
-        // Two connections have no order: one poll is heard second and refused, which of them is free.
+        // Two connections are not ordered, so either poll may arrive second and be refused.
         let mut polls = [Connection::open(node.clients), Connection::open(node.clients)];
         polls.iter_mut().for_each(|poll| poll.send(&get(&query)));
         let mut answers = polls.map(|mut poll| poll.answer().map(|answer| (answer.status, answer.body)));
@@ -267,7 +266,7 @@ fn a_server_that_closes_a_websocket_says_so_by_a_frame_and_not_by_a_packet() {
     node.stop().unwrap();
 }
 
-// 7: namespaces.
+// Joining and leaving namespaces.
 
 #[test]
 fn every_namespace_has_its_own_public_id_and_none_is_the_session_id() {
@@ -282,7 +281,7 @@ fn every_namespace_has_its_own_public_id_and_none_is_the_session_id() {
         assert_eq!(answer.as_object().unwrap().len(), 1, "a sid and nothing else");
         assert!(ids.insert(answer["sid"].as_str().unwrap().to_owned()), "an id twice");
     }
-    // Leaving is not answered, costs nobody else anything, and can be undone with a new id.
+    // Leaving a namespace gets no reply and does not affect the others. Joining again gives a new id.
     for (leave, again) in [("41/a", "40/a"), ("41/b,", "40/b,")] {
         socket.text(leave);
         socket.text(again);
@@ -308,7 +307,7 @@ fn whoever_breaks_the_rules_in_one_namespace_loses_the_whole_connection() {
     node.stop().unwrap();
 }
 
-// 8: clients of Socket.IO 1 and 2, which know their socket by the id of their session.
+// Socket.IO 1 and 2 clients, which derive their socket id from their session id.
 
 #[test]
 fn an_old_client_is_reached_by_what_it_calls_its_socket_and_others_see_another_id() {
@@ -321,10 +320,10 @@ fn an_old_client_is_reached_by_what_it_calls_its_socket_and_others_see_another_i
     other.text(r#"40/members,{"user":"bob"}"#);
     for namespace in ["", "/members,"] {
         assert_eq!(old.next().into_text(), format!("40{namespace}"));
-        // The program of the example tells each socket its id and its user.
+        // The example's handler sends each socket its id and its user.
         let hello = old.next().into_text();
         assert!(hello.starts_with(&format!(r#"42{namespace}["hello",""#)) && hello.ends_with(r#"","ada"]"#), "{hello}");
-        assert!(!hello.contains(&sid), "others would learn the secret");
+        assert!(!hello.contains(&sid), "the socket id must not contain the secret session id");
     }
     for (namespace, name) in [("", sid.clone()), ("/members,", format!("/members#{sid}"))] {
         other.text(&format!(r#"42{namespace}["to one","{name}"]"#));

@@ -1,7 +1,7 @@
-//! The tidy test: the house rules that a program can check, checked by a program.
+//! `cargo xtask tidy`: checks the repository conventions that can be checked mechanically.
 //!
-//! Invariants: a rule is a pure function from a path and a text (or a manifest, or the lock file) to findings, each with a
-//! test on a bad example; the tree is walked once; findings come out in the order of their paths.
+//! Invariants: a rule is a pure function from files to findings, and has a test with a bad example; the tree is walked
+//! once; findings are sorted by path.
 
 mod layers;
 mod manifests;
@@ -15,14 +15,14 @@ use anyhow::{Context, Result};
 use std::fmt;
 use std::path::Path;
 
-/// What holds no project file; `.git` is a file where several trees share one repository.
+/// Directory entries that hold no project files. In a git worktree, `.git` is a file.
 const NOT_OURS: [&str; 8] =
     [".git", "target", "node_modules", "dist", "starling-data", "__pycache__", ".venv", "corpus"];
 
-/// One broken rule: where, and what to do about it.
+/// A violation of a rule: its location, and how to fix it.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Finding {
-    /// Path from the root of the tree, with `:LINE` where a line is to blame.
+    /// The path from the root of the tree, with `:LINE` if the finding concerns one line.
     pub(crate) place: String,
     pub(crate) what: String,
 }
@@ -62,7 +62,7 @@ pub(crate) fn command() -> Result<bool> {
     Ok(findings.is_empty())
 }
 
-/// Every rule over these files.
+/// Applies every rule to these files.
 fn check(files: &[File]) -> Result<Vec<Finding>> {
     let mut findings = Vec::new();
     for file in files {
@@ -81,8 +81,8 @@ fn check(files: &[File]) -> Result<Vec<Finding>> {
     Ok(findings)
 }
 
-/// The text files below `root`, in the order of their paths, and a finding for what is neither text nor ours: a program or
-/// an archive that a tool left here is committed easily and stays in the history for good.
+/// Returns the text files below `root`, sorted by path, and a finding for each unexpected binary file. A stray binary
+/// is easily committed and then stays in the git history.
 fn walk(root: &Path) -> Result<(Vec<File>, Vec<Finding>)> {
     let (mut files, mut strangers) = (Vec::new(), Vec::new());
     let mut folders = vec![root.to_path_buf()];
@@ -100,7 +100,7 @@ fn walk(root: &Path) -> Result<(Vec<File>, Vec<Finding>)> {
                 match std::fs::read_to_string(&path) {
                     Ok(text) => files.push(File { path: name, text }),
                     Err(_) if name.ends_with(".png") || name.starts_with("fuzz/seeds/") => {}
-                    Err(error) => strangers.push(Finding::of(&name, format!("neither text nor a picture: {error}"))),
+                    Err(error) => strangers.push(Finding::of(&name, format!("neither text nor an image: {error}"))),
                 }
             }
         }

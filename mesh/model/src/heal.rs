@@ -1,4 +1,4 @@
-//! The heal of one slot: several lineages, written on both sides of a cut, become one again (`docs/explanation/one-slot.md`).
+//! The heal of one slot: several lineages, written on both sides of a cut, become one again (`docs/explanation/replication.md`).
 //!
 //! This is a search of its own beside that of the terms (`crate::rules`), because it asks for something else: what people were
 //! shown. It takes for granted what the other proves, so a lineage is a number here, and votes and numbers of terms are no part

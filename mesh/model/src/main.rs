@@ -1,4 +1,4 @@
-//! The rules of one slot (`docs/explanation/one-slot.md`), searched exhaustively: `cargo xtask model`.
+//! The rules of one slot (`docs/explanation/replication.md`), searched exhaustively: `cargo xtask model`.
 //!
 //! Invariant: the exit code is 0 only if every promise held in every state that was seen, every goal was reached and every
 //! planted mistake was found.

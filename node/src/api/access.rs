@@ -1,10 +1,10 @@
-//! Who may call: the holders of keys, each as far as the key's role goes; or everybody on loopback, where there is no key.
+//! Authentication and authorization on the admin port, by API key and role.
 //!
 //! Invariants:
-//! - once there is a key, nobody does without: also not on loopback, where proxies and neighbours are;
-//! - without one, only a listener on loopback answers, callers that know it by that name, and no page of another site can
-//!   change anything;
-//! - of keys only their codes are kept, and a text is compared with all of them in a time that says nothing about any.
+//! - If any key is configured, every caller needs one, even on loopback, where proxies and other local processes run.
+//! - Without keys, only a loopback listener responds, the `Host` header must name loopback, and cross-origin pages
+//!   cannot change anything.
+//! - Only HMAC digests of keys are stored. A presented key is compared with all of them in constant time.
 
 use std::{net::IpAddr, sync::Arc};
 
@@ -28,49 +28,49 @@ use crate::{
 
 type Code = [u8; 32];
 
-/// What is known of a key.
+/// The stored form of one API key.
 #[derive(PartialEq)]
 struct Known {
     role: Role,
-    /// Tells it from others.
+    /// The digest that identifies the key.
     code: Code,
-    /// Signs passes of its holder.
+    /// The derived key that signs Admin UI session tokens.
     signer: Code,
 }
 
-/// The keys of the API.
+/// The API keys of the admin port.
 pub struct Keys {
     files: ArcSwap<Vec<ApiKey>>,
-    /// Makes codes of keys; this process alone has its key.
+    /// Computes key digests, with a random secret that is private to this process.
     coder: Hmac<Sha256>,
     known: ArcSwap<Vec<Known>>,
 }
 
-/// Who calls, as far as a key says it; `None` = without one, or with none of ours.
+/// The caller's role. `None` if the request has no valid API key.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Holder(pub(super) Option<Role>);
 
 impl Keys {
-    /// Reads the keys; none is good, too.
+    /// Reads the keys from their files. The list may be empty.
     ///
     /// # Errors
-    /// A sentence that says which file cannot serve, and why.
+    /// A message that names the unusable file and the reason.
     pub fn read(files: &[ApiKey]) -> Result<Keys, String> {
         let mut secret = [0; 64];
-        getrandom::fill(&mut secret).map_err(|error| format!("the system has no randomness: {error}"))?;
+        getrandom::fill(&mut secret).map_err(|error| format!("cannot read random bytes from the system: {error}"))?;
         let coder = Hmac::new(&secret.into());
         let keys = Keys { files: ArcSwap::default(), coder, known: ArcSwap::default() };
         keys.set_files(files)?;
         Ok(keys)
     }
 
-    /// The keys are in these files from now on.
+    /// Replaces the key files and loads their keys.
     ///
     /// # Errors
-    /// As [`Keys::read`]; then all is as it was.
+    /// As for [`Keys::read`]. The previous keys stay in use.
     pub(crate) fn set_files(&self, files: &[ApiKey]) -> Result<(), String> {
         let known = self.known_by(files)?;
-        // Whoever comes between the two is refused, not let in.
+        // The order of the stores ensures that a request between them is refused rather than admitted.
         if files.is_empty() {
             self.known.store(known.into());
             self.files.store(Arc::default());
@@ -81,7 +81,7 @@ impl Keys {
         Ok(())
     }
 
-    /// Takes over what the files hold; whether that was new.
+    /// Rereads the key files. Returns whether the keys changed.
     fn look(&self) -> Result<bool, String> {
         let known = self.known_by(&self.files.load())?;
         let new = **self.known.load() != known;
@@ -100,7 +100,7 @@ impl Keys {
         files.iter().map(known).collect()
     }
 
-    /// Keeps the keys those of the files, for as long as the node lives.
+    /// Reloads the keys whenever their files change. Never returns.
     pub(crate) async fn watch(&self, metrics: &Metrics) {
         file_watch::watch("the keys of the API", &metrics.api_key_reloads, async || self.look()).await;
     }
@@ -109,7 +109,7 @@ impl Keys {
         self.coder.clone().chain_update(key).finalize().into_bytes().into()
     }
 
-    /// The greatest role that this key has.
+    /// The highest role of `key`, or `None` if the key is unknown.
     fn role_of(&self, key: &[u8]) -> Option<Role> {
         let given = self.coder.clone().chain_update(key);
         let known = self.known.load();
@@ -117,15 +117,15 @@ impl Keys {
         fits.map(|known| known.role).max_by_key(|role| *role as u8)
     }
 
-    /// What stands for this key until then, Unix seconds, on every node that has it: for pages, which should not keep the key
-    /// itself. `None` = it is none of ours.
+    /// Issues a session token, so that a web page need not store the key itself. It is valid until `until_s` (Unix
+    /// seconds) on every node that has the key. `None` if the key is unknown.
     pub(crate) fn pass(&self, key: &[u8], until_s: u64) -> Option<String> {
         self.role_of(key)?;
         let signed = signature(&signature(key, PASS)?, until_s.to_string().as_bytes())?;
         Some(format!("{until_s}.{}", URL_SAFE_NO_PAD.encode(signed)))
     }
 
-    /// The role of the key that a pass stands for, if it does at this time, Unix seconds.
+    /// The role of the key behind a session token, if the token is valid at `now_s` (Unix seconds).
     pub(crate) fn role_of_pass(&self, pass: &str, now_s: u64) -> Option<Role> {
         let (until, signed) = pass.split_once('.')?;
         let signed = URL_SAFE_NO_PAD.decode(signed).ok()?;
@@ -143,10 +143,10 @@ impl Keys {
     }
 }
 
-/// What is signed with a key to get that which signs passes.
+/// The context string from which an API key derives its token signing key.
 const PASS: &[u8] = b"starling: passes of the Admin UI";
 
-/// `None` never happens: HMAC takes keys of every length.
+/// Never returns `None`, because HMAC accepts keys of any length.
 fn hmac(key: &[u8]) -> Option<Hmac<Sha256>> {
     Hmac::new_from_slice(key).ok()
 }
@@ -155,7 +155,7 @@ fn signature(key: &[u8], text: &[u8]) -> Option<Code> {
     Some(hmac(key)?.chain_update(text).finalize().into_bytes().into())
 }
 
-/// Lets requests through, and tells what is behind who calls.
+/// Middleware that authenticates a request, attaches the caller's role to it and adds security headers to the response.
 pub(super) async fn guard(Extract(state): Extract<Shared>, mut request: Request, next: Next) -> Response {
     let holder = if state.keys.are_needed() {
         Holder(bearer(request.headers()).and_then(|key| state.keys.role_of(key)))
@@ -177,7 +177,7 @@ pub(super) async fn guard(Extract(state): Extract<Shared>, mut request: Request,
 }
 
 impl Holder {
-    /// Whether whoever calls has this role.
+    /// Returns the caller's role, or a refusal if that role does not include `role`.
     pub(super) fn needs(self, role: Role) -> Result<Role, Refusal> {
         match self.0 {
             Some(has) if has.includes(role) => Ok(has),
@@ -196,12 +196,14 @@ fn bearer(headers: &HeaderMap) -> Option<&[u8]> {
     scheme.eq_ignore_ascii_case(b"bearer ").then_some(key.trim_ascii())
 }
 
-/// Whether somebody on this machine asks, who knows that.
+/// Authorizes a request when no key is configured: it must reach a loopback listener under a loopback host name.
 fn is_neighbour(state: &Shared, request: &Request) -> Result<(), Refusal> {
     if !state.loopback {
-        return Err(Refusal::forbidden("beyond loopback only probes and metrics answer, unless admin.keys has a key"));
+        return Err(Refusal::forbidden(
+            "without a key in admin.keys, only probes and metrics are served beyond loopback",
+        ));
     }
-    // A page of another site can point its own name at 127.0.0.1; its requests still carry that name.
+    // Prevents DNS rebinding: another site can resolve its name to 127.0.0.1, but its requests still carry that name.
     if !request.headers().get(header::HOST).is_none_or(names_loopback) {
         return Err(Refusal::forbidden("the Host header must name the loopback address, unless admin.keys has a key"));
     }
@@ -211,7 +213,7 @@ fn is_neighbour(state: &Shared, request: &Request) -> Result<(), Refusal> {
     Ok(())
 }
 
-/// Whether a page of another origin asks; what is no browser says nothing of its origin.
+/// Whether the request comes from a cross-origin page. Clients other than browsers send no `Origin`.
 fn is_foreign(headers: &HeaderMap) -> bool {
     let authority = |origin: &HeaderValue| Some(origin.to_str().ok()?.split_once("://")?.1.to_owned());
     let host = headers.get(header::HOST).and_then(|host| host.to_str().ok());
@@ -234,7 +236,7 @@ impl std::fmt::Debug for Keys {
     }
 }
 
-/// Who calls, and what can be called.
+/// The context of a call: the admin port's state and the caller's role.
 #[derive(Clone)]
 pub(super) struct Caller {
     pub(super) state: Shared,
@@ -268,7 +270,7 @@ mod tests {
         assert_eq!((role(READ), role("another-key-for-those-who-look--")), (None, Some(Role::Read)));
         fs::write(&read.key_file, "short").unwrap();
         assert!(keys.look().is_err());
-        assert_eq!(role("another-key-for-those-who-look--"), Some(Role::Read), "the old one goes on");
+        assert_eq!(role("another-key-for-those-who-look--"), Some(Role::Read), "the old key stays valid");
     }
 
     #[test]
@@ -287,7 +289,11 @@ mod tests {
             assert_eq!(elsewhere.role_of_pass(&forged, 999), None, "{forged}");
         }
         fs::write(&file.key_file, "another-key-for-those-who-rule--").unwrap();
-        assert_eq!((here.look(), here.role_of_pass(&pass, 999)), (Ok(true), None), "it ends with its key");
+        assert_eq!(
+            (here.look(), here.role_of_pass(&pass, 999)),
+            (Ok(true), None),
+            "a token is invalid once its key is replaced"
+        );
     }
 
     #[test]

@@ -25,7 +25,8 @@ const LARGE_BODIES: usize = 4;
 const PERMIT_TIMEOUT: Duration = Duration::from_secs(30);
 /// How long a body may make no progress.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(10);
-/// The lowest average rate after the first `IDLE_TIMEOUT`, so that a trickle cannot hold a connection or a permit for ever.
+/// The lowest average rate after the first `IDLE_TIMEOUT`, so that a slow sender cannot hold a connection or a permit
+/// forever.
 const BYTES_PER_SECOND_MIN: usize = 64 * 1024;
 
 /// The body reader of one admin port.

@@ -1,7 +1,10 @@
-//! What `GET /api/cluster` and `GET /api/rooms/{room}` answer: the shape of interface.md 2.
+//! The response types of `GET /api/cluster` and `GET /api/rooms/{room}`.
 //!
-//! Invariants: members by ordinal, links by name; a number that could not be heard is `null` and its node is in
-//! `silent`, so that nothing unknown looks like zero; a cluster of which anything is unknown is not safe.
+//! Invariants:
+//! - Members are sorted by ordinal and links by name.
+//! - If a node does not reply, its values are `null` and it is listed in `silent`, so that unknown never looks like
+//!   zero.
+//! - A cluster with any unknown state is not reported as safe.
 
 use std::pin::Pin;
 
@@ -10,170 +13,173 @@ use serde::{Deserialize, Serialize};
 
 use crate::metrics;
 
-/// A boxed future, for a trait that is used as an object.
+/// A boxed future, for methods of trait objects.
 pub type BoxFuture<'a, T> = Pin<Box<dyn Future<Output = T> + Send + 'a>>;
 
-/// Who can tell about the cluster.
+/// Provides cluster state to the admin port.
 pub trait ClusterInfo: Send + Sync {
-    /// The cluster as this node sees it now. Must answer in bounded time, whatever other nodes do.
+    /// Reports the cluster as this node sees it now. Must complete in bounded time, even if other nodes do not reply.
     fn cluster(&self) -> BoxFuture<'_, ClusterReport>;
 
-    /// Who has which part in a room's slot now. Must answer in bounded time, whatever other nodes do.
+    /// Reports the current replica set of a room's slot. Must complete in bounded time, even if other nodes do not
+    /// reply.
     fn placement<'a>(&'a self, namespace: &'a str, room: &'a str) -> BoxFuture<'a, PlacementReport>;
 }
 
 /// The cluster as one node sees it.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct ClusterReport {
-    /// Everybody this node knows, itself included, by ordinal.
+    /// All nodes known to this node, including itself, sorted by ordinal.
     pub members: Vec<MemberReport>,
-    /// Links of this node to others.
+    /// The mesh links from this node to the other nodes.
     pub links: Vec<LinkReport>,
-    /// Version of the view of members; rises with every change.
+    /// The version of the membership view. It increases with every change.
     pub view: u64,
-    /// Slots that one loss would damage.
+    /// The number of slots with only one complete copy, which the loss of one node would damage.
     pub single_copy_slots: u32,
-    /// Whether any one node may be lost without loss of acknowledged messages and without a new epoch.
+    /// Whether any one node can fail without losing acknowledged messages or starting a new epoch.
     pub safe_to_lose_one: bool,
-    /// Why not; `None` if it is safe.
+    /// Why the loss of a node is not safe. Null if it is safe.
     #[serde(default)]
     pub unsafe_because: Option<String>,
-    /// Nodes that hold each frame before anybody sees it, where there are so many.
+    /// The number of nodes that store each message before it is delivered, if the cluster has that many.
     #[serde(default)]
     pub copies: u8,
-    /// True if some node did not answer in time.
+    /// True if some node did not reply in time.
     pub partial: bool,
-    /// Those that did not.
+    /// The names of the nodes that did not reply.
     pub silent: Vec<String>,
 }
 
-/// One member.
+/// One node of the cluster.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct MemberReport {
-    /// Its name.
+    /// The node's name.
     pub node: String,
-    /// Its number.
+    /// The node's unique number in the cluster.
     pub ordinal: u16,
-    /// Its start; higher is later.
+    /// Identifies the node's current process. It increases with every restart.
     pub generation: u64,
-    /// How it is.
+    /// The node's membership state.
     pub state: MemberState,
-    /// It is down and had said that it would go, as when a cluster is scaled down.
+    /// True if the node is down after announcing that it was leaving, as in a scale-down.
     #[serde(default)]
     pub left: bool,
-    /// Its open connections; `None` if it did not answer.
+    /// The node's open client connections. Null if it did not reply.
     pub connections: Option<u64>,
-    /// Slots it owns by the table of the answering node.
+    /// The number of slots assigned to the node in the reporting node's slot table.
     pub slots: u32,
-    /// Where its mesh listens.
+    /// The node's mesh address.
     #[serde(default)]
     pub address: Option<String>,
-    /// Its program; `None` if it did not answer.
+    /// The node's software version. Null if it did not reply.
     #[serde(default)]
     pub version: Option<String>,
-    /// Slots in use that it has a part in; `None` if it did not answer.
+    /// The active slots in which the node has a role. Null if it did not reply.
     #[serde(default)]
     pub open: Option<OpenReport>,
-    /// How busy it is; `None` if it did not answer.
+    /// The node's load. Null if it did not reply.
     #[serde(default)]
     pub load: Option<LoadReport>,
 }
 
-/// How busy a member is. What counts something rises from its start: the difference of two answers is a rate.
+/// The load of one node. Counters increase from the node's start, so two reports give a rate.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct LoadReport {
-    /// Seconds since its start.
+    /// Seconds since the node started.
     pub uptime_s: u64,
-    /// Events taken from clients, programs and the bridge.
+    /// Events received from clients, programs and the bridge.
     pub published: u64,
-    /// Events handed to clients, one for each recipient.
+    /// Events delivered to clients, counted once per recipient.
     pub delivered: u64,
-    /// Of turns that delivered something: how long the slowest event of each took from its stamp. Counts for up to 1, 2, 4 … 2048
-    /// milliseconds, and longer.
+    /// A histogram of delivery latency, with buckets up to 1, 2, 4 … 2048 milliseconds and one for longer. Each event
+    /// loop turn that delivers adds one sample: its slowest event, timed from when its offset was assigned.
     pub delivery_times: metrics::Counts,
-    /// Members whose connection takes less than it is given.
+    /// Room members whose connection cannot keep up with their events.
     pub lagging: u64,
-    /// Milliseconds of processor time.
+    /// CPU time in milliseconds.
     pub cpu_ms: u64,
     /// Resident memory in bytes.
     pub memory_bytes: u64,
-    /// Open files; every connection is one.
+    /// Open file descriptors, including one per connection.
     pub files: u64,
-    /// As many it may open; 0 = unknown.
+    /// The limit on open file descriptors, or 0 if unknown.
     pub files_max: u64,
 }
 
-/// Slots in use by what a member is in them.
+/// The number of active slots on a node, by the node's role in them.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct OpenReport {
-    /// It orders them.
+    /// Slots that the node owns.
     pub owned: u32,
-    /// It is the replica and holds everything that anybody has seen.
+    /// Slots for which the node is an in-sync replica, with every committed message.
     pub replica: u32,
-    /// It is the replica and still lacks something.
+    /// Slots for which the node is a replica that is still being backfilled.
     pub syncing: u32,
-    /// It votes on them.
+    /// Slots for which the node is the witness.
     pub witness: u32,
-    /// Of the owned ones, those that its loss would damage.
+    /// Owned slots of which the node has the only complete copy.
     pub single_copy: u32,
 }
 
-/// Who has which part in a room's slot. Nodes by name.
+/// The nodes that serve a room's slot, by name.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct PlacementReport {
     /// The namespace.
     pub namespace: String,
     /// The room.
     pub room: String,
-    /// Its slot.
+    /// The slot that the room belongs to.
     pub slot: u16,
-    /// Who orders it; `None` if no node that answered knows that anybody does: nobody has used it yet.
+    /// The node that orders the slot's messages. Null if no replying node knows an owner, as for a slot that was never
+    /// used.
     pub owner: Option<String>,
-    /// Who holds the second copy.
+    /// The node that stores the second copy.
     pub replica: Option<String>,
-    /// Who votes on it.
+    /// The node that only votes in the slot's elections.
     pub witness: Option<String>,
-    /// The owner says so itself; else it is what others last heard.
+    /// True if the owner itself confirmed its role. Otherwise the roles are the last ones known to other nodes.
     pub leads: bool,
-    /// The number of the term that gave them their seats.
+    /// The number of the term in which these roles were assigned.
     pub term: Option<u32>,
     /// The room's epoch.
     pub epoch: Option<String>,
-    /// The replica has all that anybody has seen; `None` if there is none, or nobody who knows answered.
+    /// Whether the replica is in sync, with every committed message. Null if there is no replica, or if neither it nor
+    /// the owner replied.
     pub replica_whole: Option<bool>,
-    /// Who should have the seats.
+    /// The replica set that the hash ring assigns, which can differ from the current one.
     pub ring: SeatsReport,
-    /// Somebody did not answer.
+    /// True if some node did not reply in time.
     pub partial: bool,
-    /// Who.
+    /// The names of the nodes that did not reply.
     pub silent: Vec<String>,
 }
 
-/// The seats of a slot. Nodes by name.
+/// The replica set of a slot, by node name.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct SeatsReport {
-    /// Orders it.
+    /// The node that orders the slot's messages.
     pub owner: Option<String>,
-    /// Holds the second copy.
+    /// The node that stores the second copy.
     pub replica: Option<String>,
-    /// Votes on it.
+    /// The node that only votes in the slot's elections.
     pub witness: Option<String>,
 }
 
 impl MemberReport {
-    /// How it is, in the word that people are shown.
+    /// The member's state as shown to operators.
     pub(crate) fn condition(&self) -> &'static str {
         if self.left { "left" } else { self.state.as_str() }
     }
 
-    /// Whether nobody has to look after it.
+    /// Whether the member is alive or left on purpose, and so needs no attention.
     pub(crate) fn is_well(&self) -> bool {
         self.state == MemberState::Alive || self.left
     }
 }
 
 impl ClusterReport {
-    /// Fills in from the rest of the report what it means for the loss of a node.
+    /// Computes the summary fields, such as `safe_to_lose_one`, from the rest of the report.
     pub(crate) fn judge(mut self) -> ClusterReport {
         self.partial = !self.silent.is_empty();
         self.single_copy_slots = self.open().map(|open| open.single_copy).sum();
@@ -182,7 +188,7 @@ impl ClusterReport {
         self
     }
 
-    /// Whether the cluster has enough members that a loss could be harmless, or had before some left.
+    /// Whether the cluster is large enough to survive the loss of a node, counting members that left on purpose.
     pub(crate) fn could_lose_one(&self) -> bool {
         self.copies >= 2 && self.members.iter().filter(|member| member.is_well()).count() >= 3
     }
@@ -195,7 +201,7 @@ impl ClusterReport {
         self.members.iter().filter(|member| member.state == state).count()
     }
 
-    /// The first reason why the loss of one more node could be noticed.
+    /// Returns the first reason why losing one more node would affect clients, if there is one.
     fn risk(&self) -> Option<String> {
         let alive = self.count(MemberState::Alive);
         if alive < 3 {
@@ -223,45 +229,45 @@ impl ClusterReport {
     }
 }
 
-/// One link of the answering node.
+/// One mesh link of the reporting node.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct LinkReport {
     /// The node at the other end.
     pub node: String,
-    /// Smoothed round trip in microseconds.
+    /// The smoothed round-trip time in microseconds.
     pub rtt_us: u64,
-    /// How it is.
+    /// The link's state.
     pub state: LinkState,
 }
 
-/// State of a member.
+/// The membership state of a node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "lowercase")]
 pub enum MemberState {
-    /// Answers.
+    /// The node responds to probes.
     Alive,
-    /// Does not answer, not yet given up.
+    /// The node does not respond, but has not been declared down yet.
     Suspect,
-    /// Announced its leave.
+    /// The node has announced that it is shutting down.
     Draining,
-    /// Given up, or it left.
+    /// The node was declared down, or has left.
     Down,
 }
 
-/// State of a link.
+/// The state of a mesh link.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "lowercase")]
 pub enum LinkState {
-    /// Carries frames.
+    /// The link is connected.
     Up,
-    /// Being dialled.
+    /// The link is being established.
     Connecting,
-    /// Lost.
+    /// The node at the other end is suspect or down.
     Down,
 }
 
 impl MemberState {
-    /// The word in JSON and in tables.
+    /// The state's name in JSON and in tables.
     pub fn as_str(self) -> &'static str {
         match self {
             MemberState::Alive => "alive",
@@ -273,7 +279,7 @@ impl MemberState {
 }
 
 impl LinkState {
-    /// The word in JSON and in tables.
+    /// The state's name in JSON and in tables.
     pub fn as_str(self) -> &'static str {
         match self {
             LinkState::Up => "up",

@@ -1,17 +1,17 @@
-//! What `/api/drain` answers, and who does it.
+//! The request and response types of `/api/drain`, and the trait that implements it.
 //!
-//! Invariants: asking twice changes nothing; `GET` has no effect.
+//! Invariants: repeating a request changes nothing, and `GET` has no side effects.
 
 use crate::state::shutdown::DrainReport;
 use schemars::JsonSchema;
 use serde::Deserialize;
 
-/// Who can stop this node.
+/// Controls the graceful shutdown of this node.
 pub trait Stop: Send + Sync {
-    /// Begins a drain, or goes on with the one that began; `now` closes what is left at once.
+    /// Starts a drain, or continues the current one. With `now`, the remaining connections are closed immediately.
     fn drain(&self, now: bool) -> DrainReport;
 
-    /// How far it is.
+    /// Reports the progress of the drain.
     fn draining(&self) -> DrainReport;
 }
 
@@ -19,6 +19,6 @@ pub trait Stop: Send + Sync {
 #[derive(Debug, Default, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
 pub(super) struct DrainOrder {
-    /// What is left is closed at once.
+    /// Close the remaining connections immediately.
     pub(super) now: bool,
 }

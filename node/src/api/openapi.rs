@@ -1,7 +1,6 @@
-//! The description of the API at `/openapi.json`: OpenAPI 3.1, made of the table of calls and of the types that they read and
-//! write.
+//! Generates the OpenAPI 3.1 document at `/openapi.json` from `CALLS` and the request and response types.
 //!
-//! Invariant: nothing is described here that the table does not route.
+//! Invariant: the document describes only endpoints that are routed.
 
 use schemars::Schema;
 use serde_json::{Map, Value, json};
@@ -12,7 +11,7 @@ use super::{
     schemas::Schemas,
 };
 
-/// The document.
+/// Builds the OpenAPI document.
 pub(super) fn document() -> Value {
     let mut schemas = Schemas::new();
     let refusal = schemas.written::<RefusalBody>();
@@ -26,7 +25,7 @@ pub(super) fn document() -> Value {
         "info": {
             "title": "Starling",
             "version": env!("CARGO_PKG_VERSION"),
-            "description": "The HTTP API for backends and operators. Every node answers for the whole cluster.",
+            "description": "The HTTP API for backends and operators. Any node serves requests for the whole cluster.",
             "license": {"name": env!("CARGO_PKG_LICENSE"), "identifier": env!("CARGO_PKG_LICENSE")},
         },
         "servers": [{"url": "/"}],
@@ -43,11 +42,11 @@ fn operation(call: &Call, schemas: &mut Schemas, refusal: &Schema) -> Value {
     let mut operation = json!({
         "operationId": call.name,
         "summary": call.summary,
-        // In 3.1 the list may name roles.
+        // OpenAPI 3.1 allows role names in this list.
         "security": [{"key": [call.role.as_str()]}],
         "responses": {
             "200": {"description": "Done.", "content": {kind: {"schema": written}}},
-            "default": {"description": "It has no effect.", "content": {"application/json": {"schema": refusal}}},
+            "default": {"description": "The call failed.", "content": {"application/json": {"schema": refusal}}},
         },
     });
     if call.has_body() {
@@ -58,7 +57,7 @@ fn operation(call: &Call, schemas: &mut Schemas, refusal: &Schema) -> Value {
     operation
 }
 
-/// The fields of an object as parameters of a path and its query.
+/// Converts the properties of an object schema into path and query parameters.
 fn parameters(call: &Call, fields: &Schema) -> Value {
     let required = fields.get("required").and_then(Value::as_array);
     let parameter = |(name, schema): (&String, &Value)| {

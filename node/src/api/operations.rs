@@ -1,4 +1,4 @@
-//! `cluster`, `drain` and `rebalance`: for those who operate nodes.
+//! Handlers of the operator endpoints: `cluster`, `drain` and `rebalance`.
 
 use schemars::JsonSchema;
 use serde::Deserialize;
@@ -35,7 +35,7 @@ pub(super) async fn rebalancing(caller: Caller, _: Nothing) -> Result<RebalanceR
 /// `POST /api/rebalance`
 pub(super) async fn rebalance(caller: Caller, order: RebalanceOrder) -> Result<RebalanceReport, Refusal> {
     if order.limit == Some(0) {
-        return Err(Refusal::bad_request("a limit of 0 moves nothing; leave it out, or ask with dry_run"));
+        return Err(Refusal::bad_request("a limit of 0 moves nothing; omit it, or use dry_run"));
     }
     caller.state.rebalance.rebalance(order).await.map_err(Refusal::conflict)
 }

@@ -1,4 +1,5 @@
-//! The status page. There is nothing secret in it: what it shows it asks for, with a key where one is needed.
+//! Serves the status page. The page is static and holds no secrets: it loads its data from the API, with a key if one
+//! is needed.
 
 use axum::{
     http::header,

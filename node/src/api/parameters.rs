@@ -1,6 +1,6 @@
-//! Parameters that several calls have, and what they mean.
+//! Parameters that several API calls share, and their validation.
 //!
-//! Invariant: whoever is meant was named: nothing goes to a whole namespace because a field was empty or misread.
+//! Invariant: an empty or malformed recipient field is an error. It never widens a call to the whole namespace.
 
 use bytestring::ByteString;
 use serde::{Deserialize, Deserializer, de::Error};
@@ -13,22 +13,22 @@ use crate::{
     util::envelope::{self, Name},
 };
 
-/// The namespace of clients that ask for none.
+/// The default namespace.
 pub(super) fn root() -> String {
     "/".to_owned()
 }
 
-/// The arguments of an event: a JSON array with `{"$base64": "…"}` for binary values.
+/// Deserializes event arguments: a JSON array with `{"$base64": "…"}` for binary values.
 pub(super) fn arguments<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Args, D::Error> {
     let text = Box::<RawValue>::deserialize(deserializer)?;
     if !text.get().starts_with('[') {
-        return Err(D::Error::custom("args: a list of arguments"));
+        return Err(D::Error::custom("args: must be a list of arguments"));
     }
     envelope::from_text(ByteString::from(String::from(Box::<str>::from(text))))
         .map_err(|error| D::Error::custom(format!("args: {error}")))
 }
 
-/// No arguments.
+/// The default event arguments: an empty list.
 pub(super) fn no_arguments() -> Args {
     Args::text("[]")
 }
@@ -50,7 +50,7 @@ pub(super) fn optional_name<'de, D: Deserializer<'de>>(input: D) -> Result<Optio
     Ok(Option::<Name>::deserialize(input)?.map(String::from))
 }
 
-/// One name, or several.
+/// One room name, or a list of names.
 #[derive(Deserialize, schemars::JsonSchema)]
 #[serde(untagged, expecting = "expected a room or a list of rooms")]
 pub(super) enum Names {
@@ -67,7 +67,7 @@ impl Names {
     }
 }
 
-/// Sockets as calls name them: one of these.
+/// Selects the sockets that a call applies to. At most one field may be set.
 #[derive(Default)]
 pub(super) struct Whom {
     pub(super) socket: Option<String>,
@@ -76,10 +76,10 @@ pub(super) struct Whom {
 }
 
 impl Caller {
-    /// Speaks to a namespace.
+    /// Returns an emitter for a namespace, or an error if the namespace is invalid or unknown.
     pub(super) fn of(&self, namespace: &str) -> Result<Speech, Refusal> {
         if !namespace.starts_with('/') {
-            return Err(Refusal::bad_request("namespace: begins with a slash"));
+            return Err(Refusal::bad_request("namespace: must begin with a slash"));
         }
         if !self.state.node.accepts(namespace) {
             return Err(Refusal::not_found(format!("there is no namespace {namespace}")));
@@ -87,31 +87,36 @@ impl Caller {
         Ok(self.state.node.of(namespace).over_api())
     }
 
-    /// Refuses to say something in a namespace whose clients take it for the word of the cluster.
+    /// Refuses to emit in the Admin UI's namespace, whose clients trust its events to come from the node.
     pub(super) fn may_speak(&self, namespace: &str) -> Result<(), Refusal> {
         if self.state.node.is_admin_ui(namespace) {
-            let message = format!("{namespace} is the Admin UI's (admin.ui): only the node itself speaks there");
+            let message =
+                format!("{namespace} is reserved for the Admin UI (admin.ui): only the node itself may emit there");
             return Err(Refusal::forbidden(message));
         }
         Ok(())
     }
 
-    /// Speaks to the sockets that are named; `None` if none are.
+    /// Returns an emitter for the selected sockets, or `None` if the selector is empty.
     pub(super) fn named(&self, namespace: &str, whom: Whom) -> Result<Option<Speech>, Refusal> {
         let room = match whom {
             Whom { socket: Some(socket), user: None, room: None } if self.state.node.is_socket_id(&socket) => socket,
             Whom { socket: Some(socket), user: None, room: None } => {
-                return Err(Refusal::bad_request(format!("socket: {socket:?} is the id of none, here or gone")));
+                return Err(Refusal::bad_request(format!(
+                    "socket: {socket:?} is not a socket id issued by this cluster"
+                )));
             }
             Whom { socket: None, user: Some(user), room: None } if !user.is_empty() => [USER_ROOM, &user].concat(),
             Whom { socket: None, user: None, room: Some(room) } => room.into(),
             Whom { socket: None, user: None, room: None } => return Ok(None),
-            Whom { .. } => return Err(Refusal::bad_request("one of socket, user and room, and not empty")),
+            Whom { .. } => {
+                return Err(Refusal::bad_request("give exactly one of socket, user and room; it must not be empty"));
+            }
         };
         Ok(Some(self.of(namespace)?.to(&room)))
     }
 
-    /// As `named`; somebody has to be.
+    /// Like `optional_target`, but an empty selector is an error.
     pub(super) fn to(&self, namespace: &str, whom: Whom) -> Result<Speech, Refusal> {
         self.named(namespace, whom)?.ok_or_else(|| Refusal::bad_request("name a socket, a user or a room"))
     }

@@ -1,7 +1,8 @@
-//! Places for connections to the admin port: when all are taken, whoever has been silent longest makes room.
+//! The connection limit of the admin port. At the limit, a new connection evicts the one that has been idle longest.
 //!
-//! Invariants: somebody whose request is being answered is never sent away; a probe finds a place however many others say
-//! nothing.
+//! Invariants:
+//! - A connection with a request in progress is never evicted.
+//! - A probe can connect regardless of how many idle connections exist.
 
 use std::{
     collections::BTreeMap,
@@ -13,29 +14,29 @@ use std::{
 
 use tokio_util::sync::CancellationToken;
 
-/// See the module.
+/// The open connections of the admin port, up to a fixed number.
 pub(super) struct Places {
     size: usize,
-    /// Counts connections and the ends of their answers: who is silent since an earlier one is so for longer.
+    /// A logical clock that advances when a connection opens or a response ends. It orders connections by idle time.
     moment: AtomicU64,
     guests: Mutex<BTreeMap<u64, Arc<Guest>>>,
 }
 
 struct Guest {
-    /// Requests that are being answered.
+    /// The number of requests in progress.
     open: AtomicUsize,
     silent_since: AtomicU64,
     leave: CancellationToken,
 }
 
-/// Kept by a connection for as long as it is one.
+/// A connection's entry in the table, held until the connection closes.
 pub(super) struct Place {
     number: u64,
     guest: Arc<Guest>,
     places: Arc<Places>,
 }
 
-/// Kept while a request is answered, to the last byte of its answer.
+/// Marks a connection as busy until the last byte of a response is sent.
 pub(super) struct Talk {
     guest: Arc<Guest>,
     places: Arc<Places>,
@@ -46,7 +47,7 @@ impl Places {
         Arc::new(Places { size, moment: AtomicU64::new(0), guests: Mutex::default() })
     }
 
-    /// A place, if one is free or somebody is silent who had one.
+    /// Acquires a permit, evicting the longest idle connection if necessary. `None` if all connections are busy.
     pub(super) fn take(self: &Arc<Self>) -> Option<Place> {
         let mut guests = self.guests();
         if guests.len() >= self.size {
@@ -73,17 +74,17 @@ impl Places {
 }
 
 impl Place {
-    /// Completes when somebody else needs the place. Cancel safe.
+    /// Completes when this connection is evicted. Cancel safe.
     pub(super) async fn needed(&self) {
         self.guest.leave.cancelled().await;
     }
 
-    /// Whether a request has come.
+    /// Whether the connection has received a request.
     pub(super) fn has_spoken(&self) -> bool {
         self.guest.open.load(Ordering::Relaxed) > 0 || self.guest.silent_since.load(Ordering::Relaxed) != self.number
     }
 
-    /// A request begins.
+    /// Marks the start of a request.
     pub(super) fn talk(&self) -> Talk {
         self.guest.open.fetch_add(1, Ordering::AcqRel);
         Talk { guest: self.guest.clone(), places: self.places.clone() }
@@ -113,15 +114,15 @@ mod tests {
         let [first, second, third] = [(); 3].map(|()| places.take().unwrap());
         let talk = first.talk();
         drop(second.talk());
-        // The first is being answered, the second spoke after the third came.
+        // The first connection is busy, and the second was active after the third connected.
         let fourth = places.take().unwrap();
         let gone = |place: &Place| place.guest.leave.is_cancelled();
         assert_eq!([&first, &second, &third].map(gone), [false, false, true]);
         let talks = [second.talk(), fourth.talk()];
-        assert!(places.take().is_none(), "everybody is being answered");
+        assert!(places.take().is_none(), "all connections are busy");
         drop((talk, talks));
         drop(fourth);
         assert!(places.take().is_some());
-        assert!(!gone(&first), "a place was free");
+        assert!(!gone(&first), "a permit was free");
     }
 }

@@ -1,4 +1,4 @@
-//! `publish` and `emit`: a backend speaks to clients.
+//! Handlers of `publish` and `emit`, with which a backend sends events to clients.
 
 use std::time::Duration;
 
@@ -17,7 +17,7 @@ use crate::{
     util::envelope::{self, Name},
 };
 
-/// How long clients may take to answer, by default and at most.
+/// The default time that clients have to ack. `ACK_TIMEOUT_MS_MAX` is the upper limit.
 const ACK_TIMEOUT_MS: u64 = 5_000;
 const ACK_TIMEOUT_MS_MAX: u64 = 30_000;
 
@@ -26,44 +26,44 @@ const ACK_TIMEOUT_MS_MAX: u64 = 30_000;
 pub(super) struct Publish {
     #[serde(default = "root")]
     namespace: String,
-    /// To this room. Without `room` and `rooms` it goes to everybody in the namespace.
+    /// The target room. Without `room` and `rooms`, the event goes to the whole namespace.
     #[serde(default, deserialize_with = "nullable")]
     #[schemars(with = "Option<Name>")]
     room: Option<Option<Name>>,
-    /// To these rooms, at most 2,048. A socket in several of them gets it once.
+    /// The target rooms, at most 2,048. A socket in several of them receives the event once.
     #[serde(default, deserialize_with = "nullable")]
     #[schemars(with = "Option<Vec<Name>>")]
     rooms: Option<Option<Vec<Name>>>,
-    /// But not to the members of this room, or of these. A socket's id is a room.
+    /// Exclude the members of this room or these rooms. A socket id also names a room.
     except: Option<Names>,
-    /// The event that clients receive.
+    /// The name of the event that clients receive.
     event: Name,
-    /// Its arguments. A binary one is `{"$base64": "…"}`.
+    /// The event's arguments. A binary argument is `{"$base64": "…"}`.
     #[serde(default = "no_arguments", deserialize_with = "arguments")]
     #[schemars(with = "Vec<serde_json::Value>")]
     args: Args,
-    /// A repeat with the same id in the same room within two minutes has no effect, and gets the first answer. At most 64
-    /// bytes.
+    /// An idempotency key of at most 64 bytes. A repeat in the same room within two minutes has no effect and returns
+    /// the first result.
     id: Option<String>,
-    /// It is kept in no history, and has no order against others.
+    /// Do not store the event in the history or order it relative to other events.
     #[serde(default)]
     volatile: bool,
 }
 
-/// Where a message stands.
+/// The result of a publish.
 #[derive(Serialize, JsonSchema)]
 #[serde(untagged)]
 pub(super) enum PublishAnswer {
-    /// It went to several rooms: what became of it in each, in their order.
+    /// For a publish to `rooms`: the result for each room, in request order.
     Rooms { results: Vec<RoomResult> },
-    /// It went to one.
+    /// For any other publish: the event's position.
     Room(Place),
 }
 
-/// Where a message stands in a room; empty if it is kept in no history.
+/// An event's position in a room. Empty if the event is not stored in the history.
 #[derive(Serialize, JsonSchema)]
 pub(super) struct Place {
-    /// The unbroken history that the offset belongs to.
+    /// The epoch that the offset belongs to.
     #[serde(skip_serializing_if = "Option::is_none")]
     epoch: Option<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -103,9 +103,9 @@ pub(super) async fn publish(caller: Caller, publish: Publish) -> Result<PublishA
                 "room or rooms is null; leave both out to publish to the whole namespace",
             ));
         }
-        (Some(_), Some(_)) => return Err(Refusal::bad_request("either room or rooms")),
+        (Some(_), Some(_)) => return Err(Refusal::bad_request("give either room or rooms, not both")),
         (None, Some(rooms)) if rooms.is_empty() => {
-            return Err(Refusal::bad_request("rooms: names none; without it everybody in the namespace is meant"));
+            return Err(Refusal::bad_request("rooms: must not be empty; omit it to publish to the whole namespace"));
         }
         (room, rooms) => room.iter().chain(rooms.iter().flatten()),
     };
@@ -134,28 +134,28 @@ pub(super) async fn publish(caller: Caller, publish: Publish) -> Result<PublishA
 pub(super) struct Emit {
     #[serde(default = "root")]
     namespace: String,
-    /// To the socket of this id.
+    /// The id of the target socket.
     socket: Option<String>,
-    /// To all sockets of this user.
+    /// The user whose sockets all receive the event.
     user: Option<Name>,
-    /// The event that clients receive.
+    /// The name of the event that clients receive.
     event: Name,
-    /// Its arguments. A binary one is `{"$base64": "…"}`.
+    /// The event's arguments. A binary argument is `{"$base64": "…"}`.
     #[serde(default = "no_arguments", deserialize_with = "arguments")]
     #[schemars(with = "Vec<serde_json::Value>")]
     args: Args,
-    /// Wait for the clients' answers.
+    /// Wait for the clients' acks.
     #[serde(default)]
     ack: bool,
-    /// How long, at most 30,000; 5,000 if left out.
+    /// The milliseconds to wait for acks, at most 30,000. Defaults to 5,000.
     timeout_ms: Option<u64>,
 }
 
 #[derive(Serialize, JsonSchema)]
 pub(super) struct EmitAnswer {
-    /// Sockets that it was sent to; `null` if there was too much else to count.
+    /// The number of sockets that the event was sent to. `null` if the node was too busy to count them.
     delivered: Option<u64>,
-    /// With `ack`: the first argument of each answer, in the order in which they came. Who did not answer in time has none.
+    /// With `ack`: the first argument of each ack, in order of arrival. Clients that timed out have no entry.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(with = "Option<Vec<serde_json::Value>>")]
     acks: Option<Vec<Box<RawValue>>>,
@@ -170,25 +170,26 @@ pub(super) async fn emit(caller: Caller, emit: Emit) -> Result<EmitAnswer, Refus
     let speech = caller.to(&namespace, Whom { socket, user, room: None })?.numeric_event(event.is_numeric());
     if !ack {
         if timeout_ms.is_some() {
-            return Err(Refusal::bad_request("timeout_ms: means nothing without ack"));
+            return Err(Refusal::bad_request("timeout_ms: requires ack"));
         }
         speech.clone().publish(&event, &args).await?;
-        // Taken out of no room, they are counted behind what they were sent: whoever hears of it may send them away through any
-        // node. It was sent: that nobody counted must not look as if it was not.
+        // Count the sockets with a leave of no rooms, which is ordered after the event. So once the caller has the
+        // response, it can disconnect them through any node without overtaking the event. The event was sent, so a
+        // failed count is not an error.
         let there = speech.sockets_leave(&[], PATIENCE).await.ok();
         let (delivered, unheard) = there.map(|there| (there.sockets, there.unheard)).unzip();
         return Ok(EmitAnswer { delivered, acks: None, partial: unheard.unwrap_or_default().into() });
     }
     let timeout_ms = timeout_ms.unwrap_or(ACK_TIMEOUT_MS);
     if !(1..=ACK_TIMEOUT_MS_MAX).contains(&timeout_ms) {
-        return Err(Refusal::bad_request(format!("timeout_ms: 1 to {ACK_TIMEOUT_MS_MAX}")));
+        return Err(Refusal::bad_request(format!("timeout_ms: must be from 1 to {ACK_TIMEOUT_MS_MAX}")));
     }
     let answers = speech.ask(&event, &args, Duration::from_millis(timeout_ms)).await?;
     let acks = answers.answers.iter().filter_map(first).collect();
     Ok(EmitAnswer { delivered: Some(answers.asked as u64), acks: Some(acks), partial: answers.unheard.into() })
 }
 
-/// The first argument of an answer; `null` if it has none.
+/// The first argument of an ack, or JSON `null` if it has none.
 fn first(answer: &Args) -> Option<Box<RawValue>> {
     let text = envelope::to_text(answer);
     let arguments: Vec<&RawValue> = serde_json::from_str(&text).ok()?;

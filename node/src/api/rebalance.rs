@@ -1,18 +1,19 @@
-//! What `/api/rebalance` answers, and who does it.
+//! The request and response types of `/api/rebalance`, and the trait that implements it.
 //!
-//! Invariants: whoever is asked speaks for the whole cluster; a refusal moves nothing; `GET` has no effect.
+//! Invariants: any node handles the request for the whole cluster, a refused request moves nothing, and `GET` has no
+//! side effects.
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::BoxFuture;
 
-/// Who can move connections between nodes.
+/// Moves client connections between nodes.
 pub trait Rebalance: Send + Sync {
-    /// Does it; must answer in bounded time, whatever other nodes do.
+    /// Starts, previews or stops a rebalance. Must complete in bounded time, even if other nodes do not reply.
     fn rebalance(&self, order: RebalanceOrder) -> BoxFuture<'_, Result<RebalanceReport, String>>;
 
-    /// How it stands.
+    /// Reports the progress of the rebalance.
     fn rebalancing(&self) -> BoxFuture<'_, RebalanceReport>;
 }
 
@@ -20,46 +21,47 @@ pub trait Rebalance: Send + Sync {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
 pub struct RebalanceOrder {
-    /// At most so many connections are told to leave, over all nodes; by default what each node has above the mean.
+    /// The most connections to move, over all nodes. By default, each node's excess over the mean.
     pub limit: Option<u64>,
-    /// Milliseconds over which they are; by default the drain window of the asked node.
+    /// The milliseconds over which to spread the moves. By default, the drain window of the node that receives the
+    /// request.
     pub over_ms: Option<u32>,
-    /// Only say what would be done.
+    /// Report the plan without moving anything.
     pub dry_run: bool,
-    /// End what goes on instead.
+    /// Stop the current rebalance instead of starting one.
     pub stop: bool,
 }
 
-/// The connections of a cluster and what moves.
+/// The connections of each node and the progress of a rebalance.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct RebalanceReport {
-    /// Connections of a node if all had the same, rounded up.
+    /// The mean number of connections per node, rounded up.
     pub mean: u64,
-    /// Who has no more than that has not too many: a tenth above the mean.
+    /// The number of connections above which a node is overloaded: 10% above the mean.
     pub target: u64,
-    /// Whether any node moves connections now.
+    /// Whether any node is moving connections now.
     pub moving: bool,
-    /// The nodes that answered, by ordinal.
+    /// The nodes that replied, sorted by ordinal.
     pub nodes: Vec<NodeMoves>,
-    /// True if some node did not answer in time.
+    /// True if some node did not reply in time.
     pub partial: bool,
-    /// Those that did not.
+    /// The names of the nodes that did not reply.
     pub silent: Vec<String>,
 }
 
-/// One node.
+/// The progress of a rebalance on one node.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct NodeMoves {
-    /// Its name.
+    /// The node's name.
     pub node: String,
-    /// Its connections, before anything moves.
+    /// The node's connections before any are moved.
     pub connections: u64,
-    /// So many it may tell to leave; with `dry_run`, it would be allowed to.
+    /// The most connections that the node may close, or with `dry_run` would be allowed to close.
     pub limit: u64,
-    /// So many it has told.
+    /// The number of connections that the node has closed so far.
     pub told: u64,
-    /// Whether it goes on.
+    /// Whether the node is still moving connections.
     pub moving: bool,
-    /// Why it ended, or did not begin; empty if there is nothing to say.
+    /// Why the node stopped or did not start. Empty if there is no reason to report.
     pub why: String,
 }

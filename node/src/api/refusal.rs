@@ -1,4 +1,4 @@
-//! Why a call has no effect, as HTTP says it: a status, and a body `{code, message, retry_ms?}` (interface.md 2).
+//! Error responses of the HTTP API: a status code and a JSON body `{code, message, retry_ms?}`.
 
 use axum::{
     http::{HeaderValue, StatusCode, header},
@@ -9,7 +9,7 @@ use serde::Serialize;
 
 use crate::shard::handler::{Code, Refused};
 
-/// See the module.
+/// An error response of the HTTP API.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Refusal {
     status: StatusCode,
@@ -18,16 +18,16 @@ pub(super) struct Refusal {
     retry_ms: Option<u32>,
 }
 
-/// The body of a refusal.
+/// The body of an error response.
 #[derive(Debug, Serialize, JsonSchema)]
 #[schemars(rename = "Refusal")]
 pub(super) struct RefusalBody {
-    /// For programs: `bad_request`, `unauthorized`, `forbidden`, `not_found`, `conflict`, `too_large`, `rate_limited`,
-    /// `limit_reached`, `overloaded`, `no_quorum`, `storage_full`, `draining`, `timeout` or `internal`.
+    /// A machine-readable code: `bad_request`, `unauthorized`, `forbidden`, `not_found`, `conflict`, `too_large`,
+    /// `rate_limited`, `limit_reached`, `overloaded`, `no_quorum`, `storage_full`, `draining`, `timeout` or `internal`.
     code: String,
-    /// For people: what, why, and what to do.
+    /// A human-readable description of the cause and the remedy.
     message: String,
-    /// Milliseconds after which a retry makes sense.
+    /// The milliseconds to wait before a retry.
     #[serde(skip_serializing_if = "Option::is_none")]
     retry_ms: Option<u32>,
 }

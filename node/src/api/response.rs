@@ -1,6 +1,6 @@
-//! What calls answer: one JSON value, or a line of JSON for everything that happens.
+//! API response bodies: one JSON value, or a stream of newline-delimited JSON.
 //!
-//! Invariant: a line ends with a line feed and has none inside.
+//! Invariant: each streamed line ends with a line feed and contains no other.
 
 use axum::{
     body::{Body, Bytes},
@@ -16,18 +16,18 @@ use super::schemas::Schemas;
 const JSON: &str = "application/json";
 const JSON_LINES: &str = "application/x-ndjson";
 
-/// An answer on its way out.
+/// A serialized response body.
 pub(super) enum Written {
     Json(Bytes),
     Lines(Body),
 }
 
-/// What a call can answer.
+/// A value that an endpoint can return.
 pub(super) trait Answer {
-    /// Its `Content-Type`.
+    /// The response's `Content-Type`.
     const KIND: &'static str;
 
-    /// The shape of the value, or of each line.
+    /// The JSON schema of the value, or of each line.
     fn shape(schemas: &mut Schemas) -> Schema;
 
     fn write(self) -> Written;
@@ -45,7 +45,7 @@ impl<T: Serialize + JsonSchema> Answer for T {
     }
 }
 
-/// A value for everything that happens, for as long as somebody reads.
+/// A response that streams one line of JSON per item until the caller disconnects.
 pub(super) struct Lines<S>(pub(super) S);
 
 impl<T: Serialize + JsonSchema, S: Stream<Item = T> + Send + 'static> Answer for Lines<S> {
@@ -67,7 +67,7 @@ impl<T: Serialize + JsonSchema, S: Stream<Item = T> + Send + 'static> Answer for
     }
 }
 
-/// What is answered has names as keys, which always serialise.
+/// Serializes a response value. This cannot fail, because all map keys are strings.
 fn text(value: &impl Serialize) -> Vec<u8> {
     serde_json::to_vec(value).unwrap_or_default()
 }

@@ -1,7 +1,8 @@
-//! What `/api/explain` and `/api/revoke` answer, and who does it.
+//! The `/api/explain` and `/api/revoke` endpoints, and the trait that implements them.
 //!
-//! Invariants: explaining has no effect; a revocation that was answered counts on the asked node at once, and on those that are not
-//! named as silent.
+//! Invariants:
+//! - `explain` has no side effects.
+//! - When `revoke` responds, the revocation is in force on this node and on every node not listed in `silent`.
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -14,79 +15,79 @@ use super::{
 };
 use crate::{policy::Action, state::auth::MILLISECONDS, util::envelope::Name};
 
-/// Who knows what clients may, and can take their tokens from them.
+/// Explains access decisions and revokes tokens.
 pub trait Rights: Send + Sync {
-    /// Says whether a client may, and which rule decided.
+    /// Reports whether a client may perform an action, and which rule decided.
     fn explain(&self, question: &RightsQuestion) -> RightsReport;
 
-    /// Takes tokens from clients; must answer in bounded time, whatever other nodes do.
+    /// Revokes tokens on all nodes. Must complete in bounded time, even if other nodes do not reply.
     fn revoke(&self, order: RevokeOrder) -> BoxFuture<'_, Result<RevokeReport, String>>;
 }
 
-/// The body of `POST /api/explain`: who wants to do what.
+/// The body of `POST /api/explain`: a client and the action to check.
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct RightsQuestion {
-    /// The namespace; `/` if left out.
+    /// The namespace. Defaults to `/`.
     pub namespace: Option<String>,
     /// The room.
     #[serde(deserialize_with = "name")]
     #[schemars(with = "Name")]
     pub room: String,
-    /// What the client wants to do there.
+    /// The action that the client attempts in the room.
     pub action: Action,
-    /// Its user.
+    /// The client's user id.
     #[serde(default, deserialize_with = "optional_name")]
     #[schemars(with = "Option<Name>")]
     pub user: Option<String>,
-    /// Or the token that it shows.
+    /// The client's token, as an alternative to `user`.
     pub token: Option<String>,
-    /// It is in the room already.
+    /// Whether the client is already a member of the room.
     #[serde(default)]
     pub member: bool,
 }
 
-/// Whether a client may.
+/// The access decision for a client's action.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct RightsReport {
-    /// It may.
+    /// Whether the action is allowed.
     pub allowed: bool,
-    /// What the client is told if not.
+    /// The error code that the client receives if the action is refused.
     pub code: Option<String>,
-    /// Who it is.
+    /// The client's user id.
     pub user: Option<String>,
-    /// What decided.
+    /// The rule that decided.
     pub because: String,
 }
 
-/// The body of `POST /api/revoke`: whose tokens. Exactly one of `user`, `token` and `everybody`.
+/// The body of `POST /api/revoke`. Set exactly one of `user`, `token` and `everybody`.
 #[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
 pub struct RevokeOrder {
-    /// Those of this user (`sub`).
+    /// Revoke the tokens of this user (`sub`).
     #[serde(default, deserialize_with = "optional_name")]
     #[schemars(with = "Option<Name>")]
     pub user: Option<String>,
-    /// The one of this name (`jti`).
+    /// Revoke the token with this id (`jti`).
     #[serde(default, deserialize_with = "optional_name")]
     #[schemars(with = "Option<Name>")]
     pub token: Option<String>,
-    /// All.
+    /// Revoke the tokens of all users.
     pub everybody: bool,
-    /// Of these, those that were issued earlier, in Unix seconds; by default all that there are.
+    /// Revoke only tokens issued before this time, in Unix seconds. By default, all existing tokens.
     pub issued_before: Option<u64>,
-    /// When the last of them ends, if that is known: it is remembered until then.
+    /// When the last of these tokens expires, if known. The revocation is retained until then.
     pub expires_at: Option<u64>,
 }
 
-/// What was revoked.
+/// The result of a revocation.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct RevokeReport {
-    /// Unix seconds until which it is remembered: no such token lives longer.
+    /// The time until which the revocation is retained, in Unix seconds. No affected token is valid longer.
     pub until: u64,
-    /// True if some node did not answer. It will learn it from the others.
+    /// True if some node did not reply. That node will receive the revocation from the others.
     pub partial: bool,
-    /// Those that did not.
+    /// The names of the nodes that did not reply.
     pub silent: Vec<String>,
 }
 
@@ -99,9 +100,9 @@ pub(super) async fn explain(caller: Caller, question: RightsQuestion) -> Result<
 pub(super) async fn revoke(caller: Caller, order: RevokeOrder) -> Result<RevokeReport, Refusal> {
     let said = [order.user.is_some(), order.token.is_some(), order.everybody];
     if said.into_iter().filter(|said| *said).count() != 1 {
-        return Err(Refusal::bad_request("say whose tokens: one of user, token and everybody"));
+        return Err(Refusal::bad_request("give exactly one of user, token and everybody"));
     }
-    // In milliseconds it would also revoke all future tokens, and a revocation cannot be undone.
+    // A value in milliseconds would also revoke all future tokens, and a revocation cannot be undone.
     if order.issued_before.is_some_and(|time| time >= MILLISECONDS.start) {
         return Err(Refusal::bad_request("issued_before: must be in Unix seconds, not milliseconds"));
     }

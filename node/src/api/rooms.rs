@@ -1,4 +1,4 @@
-//! `rooms`, `room`, `history` and `presence`: what there is in rooms.
+//! Handlers that list rooms, describe a room, and read or delete its history and read its presence.
 
 use mesh::room::RoomKey;
 use schemars::JsonSchema;
@@ -23,17 +23,17 @@ use crate::{
 pub(super) struct Rooms {
     #[serde(default = "root")]
     namespace: String,
-    /// At most so many, up to 1,000; 100 if left out.
+    /// The page size, up to 1,000. Defaults to 100.
     limit: Option<u32>,
-    /// `next` of the page before.
+    /// The `next` value of the previous page.
     cursor: Option<String>,
 }
 
 #[derive(Serialize, JsonSchema)]
 pub(super) struct RoomsAnswer {
-    /// In the order of their names.
+    /// The rooms, sorted by name.
     rooms: Vec<RoomMembers>,
-    /// Where the next page begins; missing on the last.
+    /// The cursor of the next page. Absent on the last page.
     #[serde(skip_serializing_if = "Option::is_none")]
     next: Option<String>,
     #[serde(flatten)]
@@ -43,7 +43,7 @@ pub(super) struct RoomsAnswer {
 #[derive(Serialize, JsonSchema)]
 struct RoomMembers {
     room: String,
-    /// How many sockets are in it, on all nodes.
+    /// The number of sockets in the room, on all nodes.
     sockets: u64,
 }
 
@@ -69,9 +69,10 @@ pub(super) struct Room {
 pub(super) struct RoomAnswer {
     #[serde(flatten)]
     placement: PlacementReport,
-    /// How many sockets are in it, on all nodes; `null` if this one could not count them in time.
+    /// The number of sockets in the room, on all nodes. `null` if the count timed out.
     sockets: Option<u64>,
-    /// Where it stands: what is published next comes after it. `null` if nobody has used it yet, or nobody who knows answered.
+    /// The room's current offset: later events have higher offsets. `null` if the room was never used or the offset
+    /// could not be read.
     offset: Option<u64>,
 }
 
@@ -82,7 +83,7 @@ pub(super) async fn room(caller: Caller, wanted: Room) -> Result<RoomAnswer, Ref
     let members = timeout(PATIENCE, speech.clone().count_sockets(PATIENCE));
     let place = async {
         let placement = caller.state.cluster.placement(&namespace, &room).await;
-        // Reading would bring a room into use that is not.
+        // Without an owner, skip the read: it would activate an unused slot.
         let head = match &placement.owner {
             Some(_) => timeout(PATIENCE, speech.history(Page { limit: 0, since: None, reverse: false })).await.ok(),
             None => None,
@@ -90,7 +91,7 @@ pub(super) async fn room(caller: Caller, wanted: Room) -> Result<RoomAnswer, Ref
         (placement, head.and_then(Result::ok))
     };
     let (members, (mut placement, head)) = tokio::join!(members, place);
-    // What is wrong with the name of a room is told; that nobody answered shows.
+    // An invalid room name is an error, whereas a timeout only makes `sockets` null.
     let members = members.ok().transpose()?;
     placement.silent.extend(members.iter().flat_map(|members| members.unheard.clone()));
     placement.silent.sort();
@@ -108,28 +109,28 @@ pub(super) struct Past {
     room: String,
     #[serde(default = "root")]
     namespace: String,
-    /// At most so many items, up to 1,000; 100 if left out.
+    /// The most items to return, up to 1,000. Defaults to 100.
     limit: Option<u32>,
-    /// Those after this offset, or in reverse those before it.
+    /// Return items after this offset, or with `reverse` before it.
     since: Option<u64>,
     /// The epoch that `since` belongs to.
     epoch: Option<String>,
-    /// Newest first.
+    /// Return the newest items first.
     #[serde(default)]
     reverse: bool,
 }
 
 #[derive(Serialize, JsonSchema)]
 pub(super) struct PastAnswer {
-    /// The unbroken history that offsets belong to.
+    /// The room's epoch. Offsets are comparable only within one epoch.
     epoch: String,
-    /// The newest offset there.
+    /// The newest offset in this epoch.
     offset: u64,
-    /// Oldest first unless in reverse.
+    /// The items, oldest first unless `reverse` is set.
     items: Vec<PastItem>,
-    /// Nothing further is there in the direction of reading.
+    /// True if there are no more items in the direction of reading.
     complete: bool,
-    /// Something between `since` and the first item is not retained any more.
+    /// True if some items between `since` and the first item are no longer retained.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     gap: bool,
 }
@@ -137,25 +138,25 @@ pub(super) struct PastAnswer {
 /// An event as it was published.
 #[derive(Serialize, JsonSchema)]
 pub(super) struct PastItem {
-    /// Its place in the history; missing if it is kept in none.
+    /// The event's offset. Absent if the event is not stored in the history.
     #[serde(skip_serializing_if = "Option::is_none")]
     offset: Option<u64>,
-    /// The unbroken history that the offset belongs to.
+    /// The epoch that the offset belongs to.
     #[serde(skip_serializing_if = "Option::is_none")]
     epoch: Option<String>,
     event: String,
-    /// Its arguments; a binary one is `{"$base64": "…"}`.
+    /// The event's arguments. A binary argument is `{"$base64": "…"}`.
     #[schemars(with = "Vec<serde_json::Value>")]
     args: Box<RawValue>,
-    /// When it was published, Unix milliseconds.
+    /// The publish time in Unix milliseconds.
     time_ms: u64,
-    /// The user who published it.
+    /// The user who published the event.
     #[serde(skip_serializing_if = "Option::is_none")]
     from: Option<String>,
 }
 
 impl PastItem {
-    /// `None` if the arguments are none of ours.
+    /// Converts a history item. `None` if its arguments are not valid JSON.
     pub(super) fn new(item: Item) -> Option<PastItem> {
         let Item { offset, epoch, event, args, time_ms, from } = item;
         let args = RawValue::from_string(envelope::to_text(&args).into()).ok()?;
@@ -175,7 +176,7 @@ pub(super) async fn history(caller: Caller, wanted: Past) -> Result<PastAnswer, 
 
 #[derive(Serialize, JsonSchema)]
 pub(super) struct ForgetAnswer {
-    /// The new one: positions of the old one lead nowhere.
+    /// The room's new epoch. Positions in the old epoch are no longer valid.
     epoch: String,
     #[serde(flatten)]
     partial: Partial,
@@ -185,7 +186,7 @@ pub(super) struct ForgetAnswer {
 pub(super) async fn forget(caller: Caller, wanted: Room) -> Result<ForgetAnswer, Refusal> {
     let Room { room, namespace } = wanted;
     let speech = caller.of(&namespace)?.to(&room);
-    // What is published from here on stays, whoever's clock is slow: times are those of the room's own messages.
+    // Take the cutoff from the room's own messages, so that later messages survive regardless of clock skew.
     let newest = speech.clone().history(Page { limit: 1_000, since: None, reverse: true }).await?;
     let until_ms = newest.items.iter().map(|item| item.time_ms + 1).max().unwrap_or(0);
     let unheard = caller.state.node.forget(&RoomKey::new(&namespace, &room), until_ms).await?;
@@ -195,10 +196,10 @@ pub(super) async fn forget(caller: Caller, wanted: Room) -> Result<ForgetAnswer,
 
 #[derive(Serialize, JsonSchema)]
 pub(super) struct PresenceAnswer {
-    /// Each is `{id, user?, info?}`.
+    /// The present members, each as `{id, user?, info?}`.
     #[schemars(with = "Vec<serde_json::Value>")]
     members: Vec<Box<RawValue>>,
-    /// Some node could not be heard: there may be others, and some of these may be gone.
+    /// True if some node was unreachable, so the list may be incomplete or stale.
     partial: bool,
 }
 

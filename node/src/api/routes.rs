@@ -1,8 +1,9 @@
-//! The calls of the HTTP API, in one table: it routes them, says who may, describes them (`openapi`) and finds them for a
-//! batch.
+//! The table of HTTP API endpoints. Routing, role checks, the OpenAPI document and batches all derive from it.
 //!
-//! Invariants: what has no line here does not answer; parameters are read, and refused, before anything happens; a call ends
-//! in time whatever the cluster does, and nobody knows then whether it had its effect.
+//! Invariants:
+//! - Only endpoints in the table are served.
+//! - Parameters are parsed and validated before a call has any effect.
+//! - Every call has a timeout. After a timeout, it is unknown whether the call took effect.
 
 mod batch;
 
@@ -35,42 +36,42 @@ use crate::{
     util::key_file::BOM,
 };
 
-/// How long a call may take. Each has a shorter patience of its own; this is for what nobody thought of.
+/// The overall timeout of a call. It is a backstop: each call has a shorter timeout of its own.
 const CALL_TIMEOUT: Duration = Duration::from_secs(40);
 
-/// One line of the table.
+/// One endpoint of the HTTP API.
 pub(super) struct Call {
-    /// Its name in a batch and in the description.
+    /// The call's name in a batch and in the OpenAPI document.
     pub(super) name: &'static str,
     pub(super) method: Method,
-    /// With `{name}` where a parameter stands.
+    /// The URL path, with `{name}` for each path parameter.
     pub(super) path: &'static str,
-    /// Whose keys are good for it.
+    /// The role that the caller's key needs.
     pub(super) role: Role,
-    /// What it does, in one sentence.
+    /// A one-sentence summary for the OpenAPI document.
     pub(super) summary: &'static str,
     pub(super) shapes: fn(&mut Schemas) -> Shapes,
     run: fn(Caller, Given) -> BoxFuture<'static, Result<Written, Refusal>>,
 }
 
-/// What a call reads and what it writes.
+/// The JSON schemas of a call's parameters and response.
 pub(super) struct Shapes {
     pub(super) read: Schema,
     pub(super) written: Schema,
-    /// The `Content-Type` of what it writes.
+    /// The response's `Content-Type`.
     pub(super) kind: &'static str,
 }
 
-/// Parameters as they came.
+/// A call's unparsed parameters.
 pub(super) enum Given {
     Json(Bytes),
-    /// Those of the path and the query, as one form.
+    /// The path and query parameters, as one URL-encoded form.
     Form(String),
 }
 
 macro_rules! calls {
     ($($method:ident $path:literal $name:literal $role:ident $run:path: $summary:literal;)*) => {
-        /// Every call.
+        /// All endpoints of the HTTP API.
         pub(super) const CALLS: &[Call] = &[$(Call {
             name: $name,
             method: Method::$method,
@@ -84,26 +85,26 @@ macro_rules! calls {
 }
 
 calls! {
-    POST "/api/publish" "publish" Publish publish::publish: "Publishes an event to a room, to several, or to everybody in a namespace.";
-    POST "/api/emit" "emit" Publish publish::emit: "Sends an event to one socket or to all of a user, and collects their answers if asked to.";
-    POST "/api/batch" "batch" Read batch::batch: "Makes several calls in their order. Each needs the role that it needs alone.";
-    POST "/api/join" "join" Admin sockets::join: "Takes sockets into rooms.";
-    POST "/api/leave" "leave" Admin sockets::leave: "Takes sockets out of rooms.";
-    POST "/api/disconnect" "disconnect" Admin sockets::disconnect: "Sends sockets away.";
+    POST "/api/publish" "publish" Publish publish::publish: "Publishes an event to one or more rooms, or to a whole namespace.";
+    POST "/api/emit" "emit" Publish publish::emit: "Sends an event to one socket or to all sockets of a user, and optionally collects their acks.";
+    POST "/api/batch" "batch" Read batch::batch: "Runs several calls in order. Each call needs its usual role.";
+    POST "/api/join" "join" Admin sockets::join: "Adds sockets to rooms.";
+    POST "/api/leave" "leave" Admin sockets::leave: "Removes sockets from rooms.";
+    POST "/api/disconnect" "disconnect" Admin sockets::disconnect: "Disconnects sockets.";
     GET "/api/sockets" "sockets" Read sockets::sockets: "Lists sockets.";
     GET "/api/rooms" "rooms" Read rooms::rooms: "Lists the rooms that have members.";
-    GET "/api/rooms/{room}" "room" Read rooms::room: "Tells about one room: members, where it stands, and which nodes hold it.";
-    GET "/api/rooms/{room}/history" "history" Read rooms::history: "Reads what a room holds of its past.";
-    DELETE "/api/rooms/{room}/history" "forget" Admin rooms::forget: "Deletes what a room holds of its past. The room begins a new epoch.";
-    GET "/api/rooms/{room}/presence" "presence" Read rooms::presence: "Tells who shows themselves in a room.";
-    GET "/api/rooms/{room}/tap" "tap" Read tap::tap: "Sends what is said in a room as it is said, one line of JSON for each event.";
-    GET "/api/cluster" "cluster" Read operations::cluster: "Tells how the cluster is.";
-    GET "/api/drain" "draining" Read operations::draining: "Tells how far the stop of this node is.";
-    POST "/api/drain" "drain" Admin operations::drain: "Stops this node as SIGTERM does.";
-    GET "/api/rebalance" "rebalancing" Read operations::rebalancing: "Tells how connections move between nodes.";
+    GET "/api/rooms/{room}" "room" Read rooms::room: "Describes a room: its members, its position and the nodes that store it.";
+    GET "/api/rooms/{room}/history" "history" Read rooms::history: "Reads a room's history.";
+    DELETE "/api/rooms/{room}/history" "forget" Admin rooms::forget: "Deletes a room's history. The room starts a new epoch.";
+    GET "/api/rooms/{room}/presence" "presence" Read rooms::presence: "Lists a room's presence entries.";
+    GET "/api/rooms/{room}/tap" "tap" Read tap::tap: "Streams a room's events live, as one line of JSON per event.";
+    GET "/api/cluster" "cluster" Read operations::cluster: "Reports the state of the cluster.";
+    GET "/api/drain" "draining" Read operations::draining: "Reports the progress of this node's graceful shutdown.";
+    POST "/api/drain" "drain" Admin operations::drain: "Starts a graceful shutdown of this node, as SIGTERM does.";
+    GET "/api/rebalance" "rebalancing" Read operations::rebalancing: "Reports the progress of connection rebalancing.";
     POST "/api/rebalance" "rebalance" Admin operations::rebalance: "Moves connections from nodes with more than their share to the others.";
-    POST "/api/explain" "explain" Read rights::explain: "Tells whether a client may do something in a room, and which rule decides.";
-    POST "/api/revoke" "revoke" Admin rights::revoke: "Takes tokens from clients before they end, on all nodes.";
+    POST "/api/explain" "explain" Read rights::explain: "Explains whether a client may perform an action in a room, and which rule decides.";
+    POST "/api/revoke" "revoke" Admin rights::revoke: "Revokes tokens on all nodes before they expire.";
 }
 
 fn shapes<P: JsonSchema, A: Answer, R>(schemas: &mut Schemas, _: impl Fn(Caller, P) -> R) -> Shapes
@@ -125,12 +126,12 @@ where
 }
 
 impl Call {
-    /// The call of this name.
+    /// Finds a call by name.
     pub(super) fn named(name: &str) -> Option<&'static Call> {
         CALLS.iter().find(|call| call.name == name)
     }
 
-    /// Answers a request to its path.
+    /// Handles an HTTP request to this endpoint and counts its result.
     pub(super) async fn answer(
         &self,
         caller: Caller,
@@ -163,23 +164,23 @@ impl Call {
         response
     }
 
-    /// Makes the call, if whoever calls may.
+    /// Checks the caller's role and runs the call with a timeout.
     pub(super) async fn make(&self, caller: Caller, given: Given) -> Result<Written, Refusal> {
         let role = caller.holder.needs(self.role)?;
         if self.role == Role::Admin {
             tracing::info!(call = self.name, key = role.as_str(), "the HTTP API was asked");
         }
-        let late = |_| Refusal::timeout("no answer in time; it may have had an effect");
+        let late = |_| Refusal::timeout("timed out; the operation may have taken effect");
         timeout(CALL_TIMEOUT, (self.run)(caller, given)).await.map_err(late)?
     }
 
-    /// Whether its parameters are its body; else they stand in the path and the query.
+    /// Whether the parameters are in the body rather than in the path and query.
     pub(super) fn has_body(&self) -> bool {
         self.method == Method::POST
     }
 }
 
-/// The parameters in the path and the query, as one form.
+/// Combines the path and query parameters into one URL-encoded form.
 fn form(path: &RawPathParams, query: &str) -> Given {
     let path: Vec<(&str, &str)> = path.iter().collect();
     let path = serde_urlencoded::to_string(path).unwrap_or_default();
@@ -187,7 +188,7 @@ fn form(path: &RawPathParams, query: &str) -> Given {
 }
 
 impl Given {
-    /// The parameters of a call. No body is an empty object.
+    /// Parses the parameters. An empty body counts as an empty object.
     pub(super) fn read<P: DeserializeOwned>(&self) -> Result<P, Refusal> {
         match self {
             Given::Json(json) if json.is_empty() => serde_json::from_slice(b"{}").map_err(wrong),
@@ -197,13 +198,13 @@ impl Given {
     }
 }
 
-/// Says what is wrong with parameters.
+/// Converts a parse error into a 400 response.
 fn wrong(error: impl Display) -> Refusal {
     let text = error.to_string();
     Refusal::bad_request(meant(&text).unwrap_or(text))
 }
 
-/// Of an unknown name: which one was probably meant. serde says: unknown field `rom`, expected one of `room`, `rooms`.
+/// Adds a spelling suggestion to serde's error of the form: unknown field `rom`, expected one of `room`, `rooms`.
 fn meant(error: &str) -> Option<String> {
     let names = error.strip_prefix("unknown field ")?;
     let mut names = names.split('`').skip(1).step_by(2);

@@ -6,8 +6,8 @@ use schemars::{
 };
 use serde_json::{Map, Value};
 
-/// Makes schemas of what calls read and of what they write: a field that is left out of an answer may be demanded in a
-/// question.
+/// Generates JSON schemas. Requests and responses use separate generators, because a field can be required in one and
+/// optional in the other.
 pub(super) struct Schemas {
     read: SchemaGenerator,
     written: SchemaGenerator,

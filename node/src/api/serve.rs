@@ -1,7 +1,8 @@
 //! The listener of the admin port.
 //!
-//! Invariants: a bounded number of connections, and none for long that says nothing: probes find a place whoever else came;
-//! what goes wrong with one connection is its own affair.
+//! Invariants:
+//! - Connections are limited in number and idle ones time out, so that probes can always connect.
+//! - An error on one connection does not affect the others.
 
 use std::{convert::Infallible, net::IpAddr, sync::Arc, time::Duration};
 
@@ -24,20 +25,20 @@ use super::{
 };
 use crate::util::{http_syntax, proxy_protocol};
 
-/// Connections at once. One more takes the place of whoever has been silent longest.
+/// The most concurrent connections. A further one evicts the connection that has been idle longest.
 const CONNECTIONS_MAX: usize = 1_024;
-/// How long a connection may be silent between requests, and take for the headers of one. Backends keep theirs open.
+/// The timeout for idle time between requests and for reading their headers. Backends keep their connections open.
 const SILENCE_MAX: Duration = Duration::from_secs(75);
-/// How long one may take for its first request.
+/// How long a new connection has to send its first request.
 const FIRST_SILENCE_MAX: Duration = Duration::from_secs(10);
-/// How long to wait when no connection can be taken: for want of descriptors, or because all places are in use.
+/// The pause when no connection can be accepted, because file descriptors are exhausted or all connections are busy.
 const PAUSE: Duration = Duration::from_millis(100);
 
-/// Whether an address is a balancer's, which may name the clients of its connections.
+/// Tests whether an address is a trusted load balancer, which may report its clients' addresses.
 pub type Balancers = Arc<dyn Fn(IpAddr) -> bool + Send + Sync>;
 
-/// Answers on the admin port for as long as it is polled. `balancers` may begin a connection with a PROXY protocol header, as they do
-/// when they look whether a node is ready.
+/// Serves the admin port until the future is dropped. `balancers` may start a connection with a PROXY protocol header,
+/// as they do for readiness checks.
 pub async fn serve(listener: TcpListener, state: State, balancers: Option<Balancers>) {
     let router = router(state);
     let (places, connections) = (Places::new(CONNECTIONS_MAX), TaskTracker::new());
@@ -45,7 +46,7 @@ pub async fn serve(listener: TcpListener, state: State, balancers: Option<Balanc
         let (mut stream, peer) = match listener.accept().await {
             Ok(accepted) => accepted,
             Err(error) => {
-                tracing::warn!(%error, "the admin port takes no connection now");
+                tracing::warn!(%error, "the admin port could not accept a connection");
                 sleep(PAUSE).await;
                 continue;
             }
@@ -69,16 +70,16 @@ pub async fn serve(listener: TcpListener, state: State, balancers: Option<Balanc
             };
             tokio::select! {
                 () = served => {}
-                () = place.needed() => tracing::debug!("a silent connection to the admin port made room for another"),
-                () = says_nothing(&place) => tracing::debug!("a connection to the admin port said nothing"),
+                () = place.needed() => tracing::debug!("an idle connection to the admin port was evicted"),
+                () = says_nothing(&place) => tracing::debug!("a connection to the admin port sent no request in time"),
             }
         });
     }
 }
 
-/// Answers the requests of one connection.
+/// Serves the requests of one connection.
 async fn answer(stream: TcpStream, router: Router, place: &Arc<Place>) {
-    // A line of a tap must not wait for the next one.
+    // Disable Nagle's algorithm, so that each line of a tap is sent immediately.
     let _ = stream.set_nodelay(true);
     let service = service_fn(|request: hyper::Request<hyper::body::Incoming>| {
         let (mut router, talk) = (router.clone(), place.talk());
@@ -87,7 +88,7 @@ async fn answer(stream: TcpStream, router: Router, place: &Arc<Place>) {
                 Ok(()) => Service::call(&mut router, request.map(Body::new)).await?,
                 Err(message) => ([(header::CONNECTION, "close")], Refusal::bad_request(message)).into_response(),
             };
-            // It is answered when its last byte has been taken.
+            // The body owns the guard, so the request counts as in progress until its last byte is sent.
             let kept = move |frame| {
                 let _ = &talk;
                 frame
@@ -102,7 +103,7 @@ async fn answer(stream: TcpStream, router: Router, place: &Arc<Place>) {
     }
 }
 
-/// Completes if no request comes in time. Cancel safe.
+/// Completes if the first request does not arrive in time. Cancel safe.
 async fn says_nothing(place: &Place) {
     sleep(FIRST_SILENCE_MAX).await;
     if place.has_spoken() {
@@ -130,17 +131,17 @@ mod tests {
             while silent.len() < 1_100 {
                 silent.push(TcpStream::connect(address).await.unwrap());
                 if silent.len() % 100 == 0 {
-                    // A probe that keeps its connection is not silent longest.
+                    // The probe's connection stays active, so it is never the longest idle.
                     assert!(ask(&mut probe).await.starts_with("HTTP/1.1 "));
                 }
             }
             let mut other = TcpStream::connect(address).await.unwrap();
             assert!(ask(&mut other).await.starts_with("HTTP/1.1 "));
             let first = timeout(Duration::from_secs(1), silent[0].read(&mut [0; 1])).await;
-            assert_eq!(first.unwrap().unwrap_or(0), 0, "the first made room");
+            assert_eq!(first.unwrap().unwrap_or(0), 0, "the longest idle connection was evicted");
         };
         tokio::select! {
-            () = serve(listener, tests::state(true), None) => panic!("it ended"),
+            () = serve(listener, tests::state(true), None) => panic!("the server stopped"),
             () = visits => {}
         }
     }
@@ -149,6 +150,6 @@ mod tests {
         stream.write_all(b"GET /livez HTTP/1.1\r\nhost: localhost\r\n\r\n").await.unwrap();
         let mut answer = vec![0; 4_096];
         let read = timeout(Duration::from_secs(1), stream.read(&mut answer)).await;
-        String::from_utf8_lossy(&answer[..read.expect("an answer within a second").unwrap()]).into_owned()
+        String::from_utf8_lossy(&answer[..read.expect("a response within a second").unwrap()]).into_owned()
     }
 }

@@ -1,6 +1,6 @@
-//! `join`, `leave`, `disconnect` and `sockets`: what is done with sockets wherever in the cluster they are.
+//! Handlers of `join`, `leave`, `disconnect` and `sockets`, which act on sockets anywhere in the cluster.
 //!
-//! Invariant: a node that does not answer within `PATIENCE` is named, and never waited for.
+//! Invariant: a node that does not reply within `NODE_TIMEOUT` is listed in the response and not waited for.
 
 use std::time::Duration;
 
@@ -17,15 +17,15 @@ use crate::{
     util::envelope::Name,
 };
 
-/// How long nodes may take.
+/// How long to wait for the replies of other nodes.
 pub(super) const PATIENCE: Duration = Duration::from_secs(2);
 
-/// Whether all nodes were heard.
+/// Reports whether all nodes replied.
 #[derive(Default, Serialize, JsonSchema)]
 pub(super) struct Partial {
-    /// Some node did not answer in time: what it has is missing, and what it did is unknown.
+    /// True if some node did not reply in time. Its data is missing, and it is unknown whether it applied the call.
     partial: bool,
-    /// Names of those that did not.
+    /// The names of the nodes that did not reply.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     silent: Vec<String>,
 }
@@ -41,21 +41,21 @@ impl From<Vec<String>> for Partial {
 pub(super) struct Move {
     #[serde(default = "root")]
     namespace: String,
-    /// The socket of this id.
+    /// Select the socket with this id.
     socket: Option<String>,
-    /// All sockets of this user.
+    /// Select all sockets of this user.
     user: Option<Name>,
-    /// All members of this room.
+    /// Select all members of this room.
     room: Option<Name>,
-    /// Into, or out of, these rooms.
+    /// The rooms to join or leave.
     rooms: Vec<Name>,
 }
 
 #[derive(Serialize, JsonSchema)]
 pub(super) struct ReachedAnswer {
-    /// Sockets that were meant.
+    /// The number of selected sockets.
     sockets: u64,
-    /// Joins of them that were refused: the socket went, or has too many rooms, or the room could not be reached.
+    /// The number of refused joins: the socket disconnected or has too many rooms, or the room was unreachable.
     #[serde(skip_serializing_if = "is_zero")]
     refused: u64,
     #[serde(flatten)]
@@ -89,7 +89,7 @@ pub(super) async fn leave(caller: Caller, order: Move) -> Result<ReachedAnswer, 
 
 fn names(rooms: &[Name]) -> Result<Vec<&str>, Refusal> {
     if rooms.is_empty() {
-        Err(Refusal::bad_request("rooms: names none"))
+        Err(Refusal::bad_request("rooms: must not be empty"))
     } else {
         Ok(rooms.iter().map(|room| &**room).collect())
     }
@@ -100,14 +100,14 @@ fn names(rooms: &[Name]) -> Result<Vec<&str>, Refusal> {
 pub(super) struct Disconnect {
     #[serde(default = "root")]
     namespace: String,
-    /// The socket of this id.
+    /// Select the socket with this id.
     socket: Option<String>,
-    /// All sockets of this user.
+    /// Select all sockets of this user.
     user: Option<Name>,
-    /// All members of this room.
+    /// Select all members of this room.
     room: Option<Name>,
-    /// Close their connections, with all namespaces: stock clients come back by themselves. Without it they are sent out of
-    /// the namespace, and stay away until they connect again.
+    /// Close the underlying connections, with all their namespaces; stock clients then reconnect automatically.
+    /// Otherwise the sockets are only disconnected from the namespace, and clients do not reconnect on their own.
     #[serde(default)]
     close: bool,
 }
@@ -124,23 +124,23 @@ pub(super) async fn disconnect(caller: Caller, order: Disconnect) -> Result<Reac
 pub(super) struct Sockets {
     #[serde(default = "root")]
     namespace: String,
-    /// Only members of this room.
+    /// List only members of this room.
     room: Option<Name>,
-    /// Only those of this user.
+    /// List only sockets of this user.
     user: Option<Name>,
-    /// At most so many, up to 1,000; 100 if left out.
+    /// The page size, up to 1,000. Defaults to 100.
     limit: Option<u32>,
-    /// `next` of the page before.
+    /// The `next` value of the previous page.
     cursor: Option<String>,
 }
 
 #[derive(Serialize, JsonSchema)]
 pub(super) struct SocketsAnswer {
-    /// In the order of their ids.
+    /// The sockets, sorted by id.
     sockets: Vec<SocketInfo>,
-    /// How many there are, on this page or not.
+    /// The total number of matching sockets, on all pages.
     count: u64,
-    /// Where the next page begins; missing on the last.
+    /// The cursor of the next page. Absent on the last page.
     #[serde(skip_serializing_if = "Option::is_none")]
     next: Option<String>,
     #[serde(flatten)]
@@ -157,13 +157,13 @@ pub(super) async fn sockets(caller: Caller, wanted: Sockets) -> Result<SocketsAn
     Ok(SocketsAnswer { sockets: listed.sockets, count: listed.count, next: listed.next, partial })
 }
 
-/// A page of a list as calls ask for it.
+/// Validates the pagination parameters of a listing.
 pub(super) fn page(limit: Option<u32>, cursor: Option<&str>) -> Result<Listing<'_>, Refusal> {
     const LIMIT: u32 = 100;
     const LIMIT_MAX: u32 = 1_000;
     let limit = limit.unwrap_or(LIMIT);
     if !(1..=LIMIT_MAX).contains(&limit) {
-        return Err(Refusal::bad_request(format!("limit: 1 to {LIMIT_MAX}")));
+        return Err(Refusal::bad_request(format!("limit: must be from 1 to {LIMIT_MAX}")));
     }
     Ok(Listing { limit, after: cursor.unwrap_or_default() })
 }

@@ -1,7 +1,8 @@
-//! `tap`: what is said in a room, as it is said.
+//! The `tap` endpoint, which streams a room's events live.
 //!
-//! Invariants: a reader that is too slow is told how much it missed, and holds nobody up; so many may read at once that what
-//! waits for them all is bounded (`TAPS_MAX` × 4 MiB).
+//! Invariants:
+//! - A slow reader is informed of how many events it missed, and never delays other clients.
+//! - The number of taps is limited, which bounds their buffers (`TAPS_MAX` × 4 MiB).
 
 use futures_util::{Stream, stream};
 use schemars::JsonSchema;
@@ -15,18 +16,18 @@ use super::{
 };
 use crate::shard::handler::{Code, Heard, Refused};
 
-/// Readers at once.
+/// The most concurrent taps on one node.
 pub const TAPS_MAX: usize = 64;
 
-/// One line.
+/// One line of a tap's stream.
 #[derive(Serialize, JsonSchema)]
 #[serde(untagged)]
 pub(super) enum Line {
     /// An event.
     Event(PastItem),
-    /// So many events were left out here, because they were not read fast enough.
+    /// This many events were dropped here, because the reader was too slow.
     Missed { missed: u64 },
-    /// Continuity was lost: the history goes on here.
+    /// Continuity was lost. The history resumes at this position.
     Gap { gap: Gap },
 }
 
@@ -43,9 +44,10 @@ pub(super) async fn tap(
 ) -> Result<Lines<impl Stream<Item = Line> + Send + 'static>, Refusal> {
     let Room { room, namespace } = wanted;
     let place = caller.state.taps.clone().try_acquire_owned();
-    let place = place.map_err(|_| Refused::new(Code::LimitReached, format!("{TAPS_MAX} read rooms already")))?;
+    let place = place
+        .map_err(|_| Refused::new(Code::LimitReached, format!("the limit of {TAPS_MAX} concurrent taps is reached")))?;
     let listener = caller.of(&namespace)?.to(&room).listen().await?;
-    // What cannot be shown is left out, as in history.
+    // Events that cannot be represented as JSON are skipped, as in `history`.
     let lines = stream::unfold((listener, place), async |(mut listener, place)| {
         loop {
             let heard = listener.next().await?;

@@ -41,7 +41,7 @@ impl ClusterInfo for Alone {
     }
 }
 
-/// Refuses what has a limit, and says what it was asked for otherwise.
+/// A `Rebalance` fake that refuses requests with a limit and returns a fixed report otherwise.
 struct Moves;
 
 impl Rebalance for Moves {
@@ -59,7 +59,7 @@ fn moved(told: u64) -> RebalanceReport {
     RebalanceReport { nodes: vec![NodeMoves { told, ..NodeMoves::default() }], ..RebalanceReport::default() }
 }
 
-/// Allows everything but the room `closed`, and does not hear `node-1`.
+/// A `Rights` fake that allows every room except `closed` and reports `node-1` as unreachable.
 struct Knows;
 
 impl Rights for Knows {
@@ -76,7 +76,7 @@ impl Rights for Knows {
     }
 }
 
-/// Notes how it was asked to stop.
+/// A `Stop` fake that records its drain requests.
 #[derive(Default)]
 struct Stops(std::sync::Mutex<Vec<bool>>);
 
@@ -93,7 +93,7 @@ impl Stop for Stops {
     }
 }
 
-/// One moment for all tests: health is asked about times relative to it.
+/// The instant that all times in these tests are relative to.
 fn start() -> Instant {
     static START: OnceLock<Instant> = OnceLock::new();
     #[expect(clippy::disallowed_methods, reason = "a test needs one real instant to count from")]
@@ -157,14 +157,14 @@ async fn a_node_is_started_when_it_can_serve_and_ready_when_it_should() {
     assert_eq!(get(&state, "/readyz").await.0, StatusCode::OK);
     state.health.set(Fact::Draining, true);
     assert_eq!(get(&state, "/readyz").await.0, StatusCode::SERVICE_UNAVAILABLE);
-    assert_eq!(get(&state, "/startupz").await.0, StatusCode::OK, "a node that stops did start");
+    assert_eq!(get(&state, "/startupz").await.0, StatusCode::OK, "a draining node still counts as started");
 }
 
 #[test]
 fn a_node_lives_while_all_its_threads_tick() {
     let health = Health::new(&threads(), start());
     let at = |seconds: u64| start() + Duration::from_secs(seconds);
-    assert!(health.live(at(14)).ok, "a thread counts as ticking at the start");
+    assert!(health.live(at(14)).ok, "each thread is credited with a heartbeat at startup");
     assert!(!health.live(at(15)).ok);
     health.beat(0, at(20));
     let report = health.live(at(30));
@@ -173,7 +173,7 @@ fn a_node_lives_while_all_its_threads_tick() {
     health.beat(7, at(30));
     assert!(health.live(at(30)).ok);
     health.beat(1, at(1));
-    assert!(health.live(at(34)).ok, "a beat that comes late does not take time back");
+    assert!(health.live(at(34)).ok, "a stale heartbeat does not replace a newer one");
 }
 
 #[tokio::test]
@@ -277,7 +277,7 @@ async fn a_node_is_stopped_by_an_order_and_by_nothing_else() {
     let foreign = order(&state, "/api/drain", Some("http://evil.example"), "").await;
     assert_eq!((foreign.0, &foreign.1["code"]), (StatusCode::FORBIDDEN, &json!("forbidden")));
     assert_eq!(order(&state, "/api/drain", None, "{\"soon\":true}").await.0, StatusCode::BAD_REQUEST);
-    assert_eq!(get(&state, "/api/drain").await.1["state"], "serving", "nothing of that stopped it");
+    assert_eq!(get(&state, "/api/drain").await.1["state"], "serving", "none of these requests started a drain");
     let (status, report) = order(&state, "/api/drain", Some("http://127.0.0.1:3001"), "{\"now\":true}").await;
     assert_eq!(status, StatusCode::OK);
     let expected = json!({"state": "closing", "total": 10, "remaining": 4, "rate": 2, "eta_ms": 2000, "slots": 7});

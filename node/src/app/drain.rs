@@ -1,11 +1,16 @@
-//! Giving up what a node has while others can still take it: connections, then slots.
+//! The drain of a graceful shutdown: moves connections, then slots, to other nodes.
 //!
-//! Order: readiness off and the leave announced, the delay, no new sessions, connections told to leave at a pace, requests
-//! for sessions of other nodes brought to their end, slots waited for.
+//! The steps are:
+//! 1. Fail readiness and announce the drain to the cluster.
+//! 2. Wait for `drain.delay`, then refuse new sessions.
+//! 3. Close the connections, spread over `drain.window`.
+//! 4. Finish the requests that are being forwarded to other nodes.
+//! 5. Wait for the slot handover.
 //!
-//! Invariants: every step but the handover of slots (`handover`) has a fixed time limit, and a more urgent order shortens the running
-//! step; slots move from the moment the other nodes see the drain, so most are gone when the last connection is; the log gets one
-//! line of progress per second.
+//! Invariants:
+//! - Every step but the handover has a fixed time limit, and a more urgent shutdown request shortens the current step.
+//! - Slots start moving as soon as the other nodes see the drain, so most are gone when the last connection closes.
+//! - Progress is logged once per second.
 
 use std::{cell::Cell, convert::Infallible, time::Duration};
 
@@ -21,22 +26,23 @@ use crate::{
     util::{clock, pace::Pace},
 };
 
-/// Time beyond the drain window for the last connections to go.
+/// The extra time after the drain window for the last connections to close.
 const DRAIN_GRACE: Duration = Duration::from_secs(3);
-/// How long after its last slot has gone a node is there to be asked who is present: owners ask within a second.
+/// How long the node stays up after its last slot has moved, to reply to presence queries. New owners send these within
+/// a second.
 const PRESENCE_SETTLE: Duration = Duration::from_millis(1_500);
-/// How long requests of other nodes' sessions may take to end when all else has.
+/// How long forwarded requests have to finish after all connections have closed.
 const REQUESTS_MAX: Duration = Duration::from_secs(2);
-/// How long the store may take to catch up before it is closed, which takes its time once more.
+/// How long to wait for the store's queue to empty before closing the store. Closing has a timeout of its own.
 const STORE_MAX: Duration = Duration::from_secs(5);
-/// How often something is done, and how often that is logged.
+/// The polling interval of the drain steps. `LOG_PAUSE` is the interval of the progress log.
 const STEP: Duration = Duration::from_millis(50);
 const LOG_PAUSE: Duration = Duration::from_secs(1);
 
-/// Gives up connections and slots, and logs the progress.
+/// Drains connections and slots, and logs the progress.
 ///
 /// # Errors
-/// The node stops waiting while it has the only copy of some history, or `drain.grace` runs out.
+/// The node stopped waiting while it had the only copy of some history, or `drain.grace` ran out.
 pub(super) async fn leave(context: &Context) -> anyhow::Result<()> {
     let (gone, wait) = (Cell::new(None), Wait::begin(context));
     telling(context, &gone, async {
@@ -53,7 +59,7 @@ pub(super) async fn leave(context: &Context) -> anyhow::Result<()> {
     .await
 }
 
-/// Waits until what was acknowledged is on its way to the disk, as long as that may take.
+/// Waits up to `STORE_MAX` for the store's write queue to empty.
 pub(super) async fn write_out(context: &Context) {
     context.departure.note(|report| report.state = DrainState::Storing);
     let written = async {
@@ -65,14 +71,14 @@ pub(super) async fn write_out(context: &Context) {
         if timeout(STORE_MAX, written).await.is_err() {
             tracing::error!(
                 bytes = context.store.stats().queue_bytes,
-                "the store is slow; it is closed with this unwritten"
+                "the store is slow; closing it with unwritten data"
             );
         }
     })
     .await;
 }
 
-/// Does it, with a line of the log every second.
+/// Runs `work` while logging the drain's progress every second.
 async fn telling<T>(context: &Context, gone: &Cell<Option<Instant>>, work: impl Future<Output = T>) -> T {
     tokio::select! {
         biased;
@@ -110,7 +116,7 @@ async fn say(context: &Context, gone: &Cell<Option<Instant>>) -> Infallible {
     }
 }
 
-/// Readiness off and the leave announced; new sessions until the delay is over.
+/// Fails readiness, announces the drain, and keeps accepting new sessions until `drain.delay` has passed.
 async fn announce(context: &Context) {
     context.health.set(Fact::Draining, true);
     context.metrics.draining.set(1);
@@ -130,7 +136,7 @@ async fn announce(context: &Context) {
     context.departure.stop_accepting();
 }
 
-/// Tells every connection to leave, at a pace that spreads them over the drain window, and waits until they are gone.
+/// Closes all connections at a rate that spreads them over the drain window, and waits until they are gone.
 async fn close_connections(context: &Context) {
     let window = context.settings().config.drain.window;
     let total = remaining(context);
@@ -164,16 +170,15 @@ async fn close_connections(context: &Context) {
     context.departure.note(|report| report.eta_ms = 0);
 }
 
-/// Why the pace serves nobody.
+/// Returns the reason to close all connections immediately, if there is one.
 fn hurry(context: &Context) -> Option<&'static str> {
     if context.departure.urgency() >= Urgency::AtOnce {
-        return Some("it was asked for");
+        return Some("an immediate shutdown was requested");
     }
-    (!has_heirs(context))
-        .then_some("no other node is there to take them, and they can come back only after the next start")
+    (!has_heirs(context)).then_some("no other node is there to take them; clients can reconnect only after a restart")
 }
 
-/// Polls of other nodes' sessions that wait here are handed back, and what else is carried comes to its end.
+/// Releases the forwarded polls that wait on this node, and waits for the other forwarded requests to finish.
 async fn end_requests(context: &Context) {
     context.departure.last_call().cancel();
     let ended = async {
@@ -184,19 +189,19 @@ async fn end_requests(context: &Context) {
     if timeout(REQUESTS_MAX, ended).await.is_err() {
         tracing::warn!(
             requests = context.departure.carried().requests(),
-            "requests for sessions of other nodes are cut off"
+            "unfinished requests forwarded to other nodes are cut off"
         );
     }
 }
 
-/// Connections of clients to this node.
+/// Counts the client connections, including forwarded WebSockets, and updates the gauge.
 fn remaining(context: &Context) -> usize {
     let remaining = context.open_connections() + context.departure.carried().websockets();
     context.metrics.drain_remaining_connections.set(i64::try_from(remaining).unwrap_or(i64::MAX));
     remaining
 }
 
-/// Notes since when no slot is left.
+/// Records the time since which this node has held no slots.
 fn note_gone(gone: &Cell<Option<Instant>>, held: Option<u32>) {
     match held {
         Some(0) => gone.set(gone.get().or_else(|| Some(Instant::now()))),
@@ -205,7 +210,8 @@ fn note_gone(gone: &Cell<Option<Instant>>, held: Option<u32>) {
     }
 }
 
-/// A new owner asks the nodes who is present, and must hear of us that nobody is: else members that left would be ghosts.
+/// Stays up until the new owners have queried presence and learned that this node has no members. Otherwise, members
+/// that left would stay listed for the presence grace period.
 async fn settle(context: &Context, gone: &Cell<Option<Instant>>) {
     if context.departure.told() > 0
         && let Some(gone) = gone.get()

@@ -48,11 +48,11 @@ impl Unfinished {
     }
 }
 
-/// The wait for the handover.
+/// Waits for the slot handover of a drain.
 pub(super) struct Wait {
     /// The other members when the drain began.
     heirs: Vec<NodeId>,
-    /// From `drain.grace`, if that is set.
+    /// The deadline derived from `drain.grace`, if that is set.
     deadline: Option<Instant>,
 }
 
@@ -64,10 +64,10 @@ impl Wait {
         Wait { heirs: heirs(context), deadline }
     }
 
-    /// Waits for as long as the handover advances, and returns whether it finished.
+    /// Waits for as long as the handover makes progress, and returns whether it finished.
     ///
     /// # Errors
-    /// It did not finish, and history is at risk or `drain.grace` has run out.
+    /// The handover did not finish, and history is at risk or `drain.grace` has run out.
     pub(super) async fn until_handed_over(&self, context: &Context) -> anyhow::Result<bool> {
         let begun = Instant::now();
         let mut watch = HandoverWatch::new(context.settings().config.drain.handover, clock::now());
@@ -78,7 +78,7 @@ impl Wait {
                     // The whole cluster is stopping, and every disk keeps what it has.
                     return Ok(false);
                 }
-                // No other copy stays, whatever the replicas last reported.
+                // The replicas have failed, so every slot is at risk regardless of their last reports.
                 handover.at_risk = handover.held;
                 Unfinished::HeirsFailed
             } else if handover.held == 0 {
@@ -122,7 +122,7 @@ fn give_up(unfinished: Unfinished, Handover { held, at_risk, .. }: Handover) -> 
     Ok(())
 }
 
-/// Whether another node could take a client or a slot.
+/// Whether another node exists that could take over clients and slots.
 pub(super) fn has_heirs(context: &Context) -> bool {
     !heirs(context).is_empty()
 }
@@ -132,7 +132,7 @@ fn heirs(context: &Context) -> Vec<NodeId> {
     mesh.view().members.iter().map(|member| member.node).filter(|node| *node != context.node).collect()
 }
 
-/// The figures of all shards together. A shard that has ended holds nothing that it could hand over.
+/// Sums the handover progress of all shards. A shard that has stopped counts as holding no slots.
 pub(super) async fn state(context: &Context) -> Handover {
     let mut replies = Vec::with_capacity(context.shards.len());
     for shard in &context.shards {

@@ -1,7 +1,10 @@
-//! What the mesh tells this node, sorted to the shards whose slots it is about.
+//! Routes the events of the mesh to the shards that they concern.
 //!
-//! Invariants: runs on the mesh thread and never waits; a slot's frames reach its shard in the order of their lane; a lane
-//! is read no further while a shard that has some of its slots is behind (`ready`): the next frame may be for it.
+//! Invariants:
+//! - It runs on the mesh thread and never blocks.
+//! - A slot's frames reach its shard in the order of their lane.
+//! - Backpressure: a lane is not read while a shard with any of its slots is behind (`ready`), because the next frame
+//!   may be for that shard.
 
 use std::{sync::Arc, time::Duration};
 
@@ -43,17 +46,17 @@ use crate::{
     util::clock,
 };
 
-/// See the module.
+/// The mesh event handler, which forwards each event to the mailboxes of the shards that it concerns.
 pub(crate) struct Peers {
     context: Arc<Context>,
     rebalancer: Arc<Rebalancer>,
     webhooks: Option<Arc<Webhooks>>,
-    /// What the cluster was like before.
+    /// The previous cluster view, for counting membership changes.
     view: ArcSwapOption<View>,
 }
 
 impl Peers {
-    /// Sorts for the shards of `context`.
+    /// Creates a router for the shards of `context`.
     pub(crate) fn new(context: Arc<Context>, rebalancer: Arc<Rebalancer>, webhooks: Option<Arc<Webhooks>>) -> Peers {
         Peers { context, rebalancer, webhooks, view: ArcSwapOption::empty() }
     }
@@ -69,7 +72,7 @@ impl Peers {
         self.context.shards[usize::from(shard)].send(message);
     }
 
-    /// An event for one socket of this node.
+    /// Routes an event for one socket of this node.
     fn direct(&self, from: mesh::NodeId, frame: Bytes) {
         match Direct::decode(frame) {
             Ok(direct) => {
@@ -81,7 +84,7 @@ impl Peers {
         }
     }
 
-    /// A question to clients of this node, or what became of one.
+    /// Routes a broadcast that expects acks to all shards, or a report on one to the shard that started it.
     fn survey(&self, from: mesh::NodeId, frame: Bytes) {
         match Said::decode(frame) {
             Ok(Said::Survey(survey)) => {
@@ -132,7 +135,7 @@ impl Peers {
         }
     }
 
-    /// A question; one that cannot be read is refused by dropping its responder.
+    /// Handles a peer's request. An undecodable one is refused by dropping its responder.
     fn request(&self, from: mesh::NodeId, body: &Bytes, responder: Responder) {
         match Request::decode(body) {
             Ok(Request::Figures) => {
@@ -146,7 +149,8 @@ impl Peers {
                 let known = match kind {
                     Forgotten::KIND => replicated_set::handle(&*self.context.forgotten, said),
                     Revoked::KIND => replicated_set::handle(&Revocations(&self.context), said),
-                    // Without webhooks here nobody will be told, and nobody has to wait for that.
+                    // Without webhooks this node would not report the backed-up sockets, so it confirms without storing
+                    // them.
                     socket_backup::KIND => {
                         self.webhooks.as_ref().map_or(Some(Vec::new()), |hooks| hooks.inherit(from, said))
                     }
@@ -154,7 +158,7 @@ impl Peers {
                 };
                 match known {
                     Some(known) => responder.answer(known.into()),
-                    None => tracing::debug!(kind, "refused what a peer wants every node to know"),
+                    None => tracing::debug!(kind, "refused a peer's update of a replicated set"),
                 };
             }
             Ok(Request::History { room, .. } | Request::Presence { room }) => {
@@ -166,24 +170,25 @@ impl Peers {
                 self.to_slot(slot, Message::Peer(PeerMessage::Request { body: body.clone(), responder }));
             }
             Ok(Request::Copy { slot, .. } | Request::Seats { slot }) => {
-                tracing::debug!(slot, "refused a peer's question about a slot that is none");
+                tracing::debug!(slot, "refused a peer's request for an invalid slot");
             }
             Ok(Request::Sockets { audience, deed }) => {
                 let order = Order::from_wire(from, &audience, &deed);
-                // Whichever shard: it only collects what all of them do.
+                // Any shard will do, since it only collects the results of all shards.
                 if let (Some(order), Some(shard)) = (order, self.context.shards.first()) {
                     shard.send(Message::Peer(PeerMessage::Order { order, responder }));
                 }
             }
-            Err(error) => tracing::debug!(%error, "refused a question of a peer"),
+            Err(error) => tracing::debug!(%error, "refused an undecodable request from a peer"),
         }
     }
 
-    /// A client of a session of this node, which came to another. One that is not ours is refused by dropping its pipe.
+    /// Routes a client request that another node forwarded. If the session is not on this node, dropping the pipe
+    /// refuses it.
     fn pipe(&self, from: mesh::NodeId, head: &[u8], pipe: Box<Pipe>) {
         let errand = match Errand::decode(head) {
             Ok(errand) => errand,
-            Err(error) => return tracing::debug!(%from, %error, "refused a pipe of a peer"),
+            Err(error) => return tracing::debug!(%from, %error, "refused an undecodable forwarded request from a peer"),
         };
         let sid = self.context.sid_keys.find(|key| Sid::parse(errand.sid, key).ok());
         let shard = sid.and_then(|sid| Some((sid, self.context.shard_of(&sid)?)));
@@ -194,7 +199,7 @@ impl Peers {
     }
 }
 
-/// A question as the shards of this node get it.
+/// Converts a peer's broadcast ack for this node's shards.
 fn asked_by(from: mesh::NodeId, survey: survey::Survey) -> Survey {
     let survey::Survey { shard, survey, id, timeout_ms, namespace, rooms, except, payload } = survey;
     Survey {
@@ -243,8 +248,8 @@ impl Handler for Peers {
     }
 }
 
-/// Whether a lane can carry something for a shard: it has the slots that are `lane` modulo the lanes, the shard those that are
-/// `shard` modulo the shards, and some slot is both exactly if the two agree modulo what divides both numbers.
+/// Whether a lane can carry frames for a shard. Slots map to lanes and to shards by modulo, so the two share a slot
+/// exactly if they are congruent modulo the greatest common divisor of the two counts.
 fn meets(lane: u8, shard: usize, shards: usize) -> bool {
     let lanes = usize::from(LANES);
     let common = [4, 2, 1].into_iter().find(|by| lanes.is_multiple_of(*by) && shards.is_multiple_of(*by)).unwrap_or(1);
@@ -266,7 +271,7 @@ mod tests {
                     let has = slots.any(|slot| usize::from(slot) % shards == shard);
                     assert_eq!(meets(lane, shard, shards), has, "lane {lane}, shard {shard} of {shards}");
                 }
-                // What is meant for one shard travels in the lane of its number.
+                // A frame addressed to one shard uses the lane of that shard's number.
                 assert!(
                     (0..shards).filter(|shard| shard % 4 == usize::from(lane)).all(|shard| meets(lane, shard, shards))
                 );

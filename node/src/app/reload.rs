@@ -1,11 +1,11 @@
-//! The configuration of a node that runs, read again when somebody asks for it.
+//! Reloads the configuration of a running node.
 //!
-//! SIGHUP asks, and so does Kubernetes when it swaps the mounted ConfigMap that the file is in: by one symbolic link, so that
-//! the file is whole. A file that somebody edits in place is left alone until SIGHUP. Where there is no file, or the signal
-//! says that the node's terminal was closed, it is a reason to stop.
+//! A reload is triggered by SIGHUP, or when Kubernetes swaps the mounted ConfigMap. The swap replaces one symbolic
+//! link, so the file is never partly written. A file that is edited in place is not reloaded until SIGHUP. If there is
+//! no file, or if SIGHUP means that the node's terminal was closed, the node shuts down instead.
 //!
-//! Invariants: a configuration that cannot serve changes nothing; one line of the log says what changed and what waits for a
-//! restart, or why nothing did.
+//! Invariants: an invalid configuration changes nothing. One log line lists what changed and what needs a restart, or
+//! why the reload failed.
 
 use std::{
     fs,
@@ -25,19 +25,19 @@ use crate::{
     util::{clock, file_watch::LOOK_EVERY},
 };
 
-/// Sets the filter of the log; an error is a sentence that says why it cannot be.
+/// Sets the log filter, or returns the reason why it cannot.
 pub(crate) type SetFilter = std::rc::Rc<dyn Fn(&str) -> Result<(), String>>;
 
-/// See the module.
+/// Watches for reload triggers and applies the new configuration.
 pub(crate) struct Configuration {
     sources: Option<Sources>,
     set_filter: SetFilter,
     api_keys: Arc<Keys>,
-    /// What the store was opened to keep.
+    /// The retention time with which the store was opened.
     kept: Duration,
 }
 
-/// What reading again came to.
+/// The result of a successful reload.
 #[derive(Debug, PartialEq)]
 struct Renewed {
     changed: Vec<String>,
@@ -45,7 +45,7 @@ struct Renewed {
 }
 
 impl Configuration {
-    /// That of a node that just started. Without a file there is nothing to read again.
+    /// Creates the reloader of a node that has just started. Without a file there is nothing to reload.
     pub(crate) fn new(
         context: &NodeState,
         api_keys: Arc<Keys>,
@@ -56,7 +56,7 @@ impl Configuration {
         Configuration { sources, set_filter, api_keys, kept: context.settings().policy.longest_ttl() }
     }
 
-    /// Reads it again whenever somebody asks, for as long as the node lives.
+    /// Reloads the configuration on every trigger, for the lifetime of the node.
     pub(crate) async fn follow(&self, context: &NodeState, mut hangup: Signal) {
         let in_terminal = stderr().is_terminal();
         self.note(context, true);
@@ -89,7 +89,7 @@ impl Configuration {
                 Err(errors) => {
                     reloads.of(ReloadResult::Refused).inc();
                     let errors = errors.join("; ");
-                    tracing::error!(why, %errors, "the configuration cannot be taken over; the old goes on");
+                    tracing::error!(why, %errors, "the configuration cannot be taken over; the previous one stays in use");
                 }
             }
         }
@@ -99,7 +99,7 @@ impl Configuration {
         let found = load(&sources.again()).map_err(|problems| said(&problems))?;
         let before = context.settings().clone();
         let config = renew(&before.config, &found).map_err(|problems| said(&problems))?;
-        // What can still fail comes first.
+        // Run all fallible steps before applying the rest.
         preflight::descriptors(&config, &found.origins).map_err(|why| vec![why.to_string()])?;
         self.api_keys.set_files(&config.admin.keys).map_err(|why| vec![format!("admin.keys: {why}")])?;
         if config.log.filter != before.config.log.filter {
@@ -118,7 +118,7 @@ impl Configuration {
         Ok(Renewed { changed, needs_restart })
     }
 
-    /// What the link points to that Kubernetes swaps, if the file is mounted by it.
+    /// The target of the `..data` link that Kubernetes swaps; `None` if the file is not in a ConfigMap mount.
     fn mounted(&self) -> Option<PathBuf> {
         let file = self.sources.as_ref()?.file.as_ref()?;
         fs::read_link(Path::new(&file.name).parent()?.join("..data")).ok()

@@ -1,8 +1,9 @@
-//! A shard's thread: its runtime, its turns, and the tasks around them.
+//! A shard's thread: its runtime, its turn loop, and the tasks that turns start.
 //!
-//! Invariants: one turn hears all inputs that came before it, so that what is busy is batched and what is idle leaves at
-//! once; members that a turn did not get to are served by the next, which follows as soon as the news in between was heard; a
-//! turn happens at least once a second and is the thread's heartbeat.
+//! Invariants:
+//! - A turn covers all inputs that arrived before it, so output is batched under load and sent immediately when idle.
+//! - Members that a turn did not reach are served by the next turn, which starts as soon as new input has been read.
+//! - A turn runs at least once a second, and is the thread's heartbeat.
 
 use std::{
     collections::BTreeMap,
@@ -36,15 +37,15 @@ use crate::{
     util::{clock, conn_key::ConnKey, mailbox, runtime},
 };
 
-/// A turn happens at least this often.
+/// The longest time between two turns.
 const BEAT: Duration = Duration::from_secs(1);
-/// How long a peer's answer to a question about a slot may take. A part of a copy may wait for a busy disk; that a peer died
-/// is noticed sooner, by the end of its link.
+/// The timeout for a peer's reply about a slot. A backfill page may wait for a busy disk. A dead peer is detected
+/// sooner, when its link fails.
 const FETCH_TIMEOUT: Duration = Duration::from_secs(6);
-/// How long connection tasks may take to notice the end; what is still open then goes down with the thread.
+/// How long tasks have to finish at shutdown. Those still running are dropped with the thread.
 const END_PATIENCE: Duration = Duration::from_millis(200);
 
-/// What a shard's thread is started with.
+/// The arguments for starting a shard's thread.
 pub(crate) struct Start {
     pub(crate) number: u8,
     pub(crate) context: Arc<Context>,
@@ -53,14 +54,14 @@ pub(crate) struct Start {
     pub(crate) inbox: mailbox::Receiver<Message>,
     pub(crate) listener: std::net::TcpListener,
     pub(crate) end: CancellationToken,
-    /// Shards that do not serve yet: the last one says that the node does.
+    /// The number of shards that are not serving yet. The last one marks the node as listening.
     pub(crate) missing: Arc<AtomicUsize>,
 }
 
 /// The encoded state of each slot at a graceful shutdown.
 pub(crate) type Kept = BTreeMap<u16, Bytes>;
 
-/// Runs a shard on this thread until `Start::end` is cancelled; what a clean stop keeps of its slots.
+/// Runs a shard on this thread until `Start::end` is cancelled, and returns the saved state of its slots.
 ///
 /// # Errors
 /// The runtime or the listener could not be set up; nothing was served.
@@ -91,7 +92,7 @@ async fn serve(start: Start) -> std::io::Result<Kept> {
     Ok(shard.with(|gateway| gateway.save_slots()))
 }
 
-/// Ends turn after turn. Cancel safe: a turn has no await inside.
+/// Runs turns until the shard ends. Cancel safe, because a turn never awaits.
 async fn turns(shard: &Rc<Shard>) {
     let thread = usize::from(shard.number());
     loop {
@@ -111,8 +112,8 @@ async fn turns(shard: &Rc<Shard>) {
         for task in shard.turn(now) {
             start(shard, task);
         }
-        // There are as many shards as cores, and every message passes the mesh's thread several times: it must not wait behind the
-        // members of a large room. Where nobody waits for this core the call returns at once.
+        // There is one shard per core, and each message crosses the mesh thread several times, so that thread must not
+        // wait behind the fan-out of a large room. The call returns immediately if no other thread needs this core.
         if shard.context().mesh.is_some() && shard.has_more() {
             std::thread::yield_now();
         }
@@ -132,7 +133,7 @@ fn start(shard: &Rc<Shard>, task: Task) {
     }
 }
 
-/// Takes batches of messages from other threads.
+/// Passes batches of messages from other threads to the gateway.
 async fn read_mailbox(shard: Rc<Shard>, mut inbox: mailbox::Receiver<Message>) {
     loop {
         let batch = inbox.recv().await;
@@ -145,13 +146,13 @@ async fn read_mailbox(shard: Rc<Shard>, mut inbox: mailbox::Receiver<Message>) {
     }
 }
 
-/// Runs a future of the program and does what comes of it.
+/// Runs a future of the handler, then resumes the gateway with its result.
 async fn resume(shard: Rc<Shard>, awaited: Awaited) {
     let resume = awaited.0.await;
     shard.with(|gateway| resume(gateway, clock::now()));
 }
 
-/// Writes what a lagging connection is behind whenever the kernel takes more.
+/// Writes a lagging connection's backlog whenever its socket is writable.
 async fn catch_up(shard: Rc<Shard>, key: ConnKey, line: Rc<Line>) {
     loop {
         let writable = tokio::select! {
@@ -164,11 +165,11 @@ async fn catch_up(shard: Rc<Shard>, key: ConnKey, line: Rc<Line>) {
     }
 }
 
-/// Has an order carried out and tells who gave it.
+/// Executes a command and sends the result to its issuer.
 async fn carry_out(shard: Rc<Shard>, Carry { order, back }: Carry) {
     let context = shard.context().clone();
     match back {
-        // Without an answer the responder is dropped, which tells the peer as much.
+        // Without a result the responder is dropped, which the peer sees as a failed request.
         Giver::Peer(responder) => {
             if let Some(done) = commands::carry_out_for_peer(&context, order).await {
                 responder.answer(done.encode());
@@ -181,12 +182,12 @@ async fn carry_out(shard: Rc<Shard>, Carry { order, back }: Carry) {
     }
 }
 
-/// Has a peer send sockets away. If it is gone they are, too.
+/// Makes a peer disconnect sockets. A failure is ignored, since a dead peer has no sockets.
 async fn evict(shard: Rc<Shard>, node: mesh::NodeId, order: commands::Order) {
     commands::tell(shard.context(), node, &order).await;
 }
 
-/// Asks a peer about a slot.
+/// Sends a peer a request about a slot, and passes the reply to the gateway.
 async fn fetch(shard: Rc<Shard>, read: u64, from: mesh::NodeId, request: Bytes) {
     let Some(mesh) = shard.context().mesh.clone() else { return };
     let answer = mesh.request(from, request, FETCH_TIMEOUT).await.ok();

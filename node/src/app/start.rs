@@ -1,7 +1,8 @@
-//! The start of a node, step by step.
+//! The steps of a node's startup.
 //!
-//! Invariants: every listener is bound before any thread runs, so that a taken port is one clear error; clients are
-//! accepted last, when the node knows which slots it owns.
+//! Invariants:
+//! - Every listener is bound before any thread runs, so that a port in use gives one clear error.
+//! - Clients are accepted last, when the node knows which slots it owns.
 
 mod assemble;
 mod layers;
@@ -52,18 +53,18 @@ use crate::{
 
 /// Signal number of SIGXFSZ on Linux.
 pub(super) const SIGXFSZ: i32 = 25;
-/// Connections the kernel may hold before a shard accepts them.
+/// The listen backlog of each shard's socket.
 const BACKLOG: i32 = 4_096;
 
-/// A node whose listeners are bound and whose mesh runs.
+/// A node whose listeners are bound and whose mesh is running.
 pub(super) struct Begun {
     pub(super) node: Node,
     pub(super) admin: tokio::net::TcpListener,
-    /// The cluster keys it started with.
+    /// The cluster keys at startup.
     pub(super) keys: Option<ClusterKeys>,
 }
 
-/// Everything that clients wait for.
+/// The parts of a node that are prepared before its shards start.
 pub(super) struct Node {
     pub(super) context: Arc<Context>,
     pub(super) services: Services,
@@ -73,11 +74,12 @@ pub(super) struct Node {
     listeners: Vec<std::net::TcpListener>,
     pub(super) mesh: Option<JoinHandle<anyhow::Result<()>>>,
     end: Ends,
-    /// Cancelled when the mesh ended by itself.
+    /// Cancelled when the mesh thread exits unexpectedly.
     pub(super) ended: CancellationToken,
 }
 
-/// Ends threads when cancelled: shards first, then the bridge, the mesh when it has said goodbye.
+/// The tokens that stop the node's threads. Shards stop first, then the bridge, then the mesh once it has left the
+/// cluster.
 #[derive(Default)]
 pub(super) struct Ends {
     pub(super) shards: CancellationToken,
@@ -91,7 +93,7 @@ pub(super) struct Serving {
     pub(super) mesh: Option<JoinHandle<anyhow::Result<()>>>,
     pub(super) bridge: Option<JoinHandle<()>>,
     pub(super) end: Ends,
-    /// Cancelled when a thread ended, asked or not.
+    /// Cancelled when a shard thread or the mesh thread exits, for any reason.
     pub(super) ended: CancellationToken,
 }
 
@@ -139,19 +141,19 @@ pub(super) fn serve_clients(node: Node) -> anyhow::Result<Serving> {
         })?);
     }
     let bridge = redis::start(&context, outward, end.bridge.clone())?;
-    // The saved state of the slots may be large, and the shards have what they need of it.
+    // Free the saved slot state, which may be large. The shards have copied what they need.
     drop(opened);
     announce(&context);
     Ok(Serving { shards, mesh, bridge, end, ended })
 }
 
-/// One shard's gateway with a store in memory, and nothing around it: no thread, no listener, no mesh.
+/// Builds a single-shard gateway with an in-memory store and no threads, listeners or mesh.
 #[cfg(test)]
 pub(crate) fn gateway_alone(settings: &str, handler: impl Handler) -> anyhow::Result<Gateway> {
     gateway_with_inbox(settings, handler).map(|(gateway, _)| gateway)
 }
 
-/// As `gateway_alone`, with what other threads say to its shard.
+/// Like `gateway_alone`, but also returns the shard's inbox.
 #[cfg(test)]
 pub(crate) fn gateway_with_inbox(
     settings: &str,
@@ -160,7 +162,7 @@ pub(crate) fn gateway_with_inbox(
     parts_alone(settings, handler).map(|(context, slots, inbox)| (Gateway::new(context, 0, slots), inbox))
 }
 
-/// What that is made of.
+/// Builds the context, slots and inbox of a standalone gateway.
 #[cfg(test)]
 pub(crate) fn parts_alone(
     settings: &str,
@@ -201,7 +203,7 @@ fn open_store(config: &Config) -> anyhow::Result<Opened> {
     Ok(opened)
 }
 
-/// One listener per shard on the same address; the kernel spreads connections over them.
+/// Binds one listener per shard to the same address. The kernel spreads connections over them.
 fn listen(address: SocketAddr, shards: usize) -> anyhow::Result<Vec<std::net::TcpListener>> {
     let mut address = address;
     let mut listeners = Vec::with_capacity(shards);
@@ -232,7 +234,7 @@ fn cluster_keys(config: &Config) -> anyhow::Result<Option<ClusterKeys>> {
     Ok(Some(keys))
 }
 
-/// Whether what clients publish goes out over a bridge.
+/// Whether client publishes are forwarded to the Redis bridge.
 fn tells_outside(config: &Config) -> bool {
     config.bridge.redis.url.is_some() && config.bridge.redis.mode.tells()
 }
@@ -250,7 +252,7 @@ fn announce(context: &Context) {
         "serving"
     );
     if config.server.demo {
-        // The one line a newcomer looks for; standard output, since it is the answer to the command.
+        // Print to standard output instead of the log, because a new user looks for this line.
         println!("Starling serves. Open http://{}/ for the demo chat.", config.server.listen);
     }
 }

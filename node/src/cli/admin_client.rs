@@ -1,6 +1,6 @@
-//! Asking a running node for something as JSON, and what is said when that fails.
+//! JSON requests to a running node's admin API, and the reporting of their errors.
 //!
-//! Invariant: each way to fail has the exit code of interface.md 3.
+//! Invariant: each kind of failure maps to its documented [`Exit`] code.
 
 use std::{
     io::{self, BufRead, BufReader, Read},
@@ -37,16 +37,16 @@ const CALL_TIMEOUT: Duration = Duration::from_secs(12);
 /// Everything but the unreserved characters of a URL (RFC 3986, 2.3).
 const RESERVED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'.').remove(b'_').remove(b'~');
 
-/// Which node is asked, and how.
+/// The node to contact and the output format.
 #[derive(Clone, Debug, Args)]
 pub(super) struct AskArgs {
-    /// Admin address of the node to ask.
+    /// Admin address of the node.
     #[arg(long, value_name = "URL", default_value = "http://127.0.0.1:3001")]
     pub(super) admin: String,
-    /// File with a key of its HTTP API [admin.keys].
+    /// File with a key for the node's HTTP API [admin.keys].
     #[arg(long, value_name = "FILE")]
     pub(super) key_file: Option<PathBuf>,
-    /// Print each answer as JSON, on a line of its own.
+    /// Print each response as one line of JSON.
     #[arg(long)]
     pub(super) json: bool,
 }
@@ -65,7 +65,7 @@ pub(super) enum AskError {
     Key(String),
     #[error("answered {status}: {body}")]
     Refused { status: u16, body: String },
-    #[error("answered something else than what was asked for: {0}")]
+    #[error("returned an unexpected response: {0}")]
     Unreadable(#[from] serde_json::Error),
 }
 
@@ -92,26 +92,26 @@ pub(super) fn get_without_key(admin: &str, path: &str) -> Result<Answer, AskErro
     Ok(runtime.block_on(client.get(HeaderMap::new()))?)
 }
 
-/// What `GET path` answers with 200.
+/// Sends `GET path` and parses a 200 response.
 pub(super) fn get<T: DeserializeOwned>(node: &AskArgs, path: &str) -> Result<T, AskError> {
     let (headers, (runtime, client)) = (node.headers()?, client(&node.admin, path, CALL_TIMEOUT)?);
     read(&runtime.block_on(client.get(headers))?)
 }
 
-/// What `POST path` answers with 200.
+/// Sends `POST path` with a JSON body and parses a 200 response.
 pub(super) fn post<T: DeserializeOwned>(node: &AskArgs, path: &str, order: &impl Serialize) -> Result<T, AskError> {
     let (headers, (runtime, client)) = (node.headers()?, client(&node.admin, path, CALL_TIMEOUT)?);
     read(&runtime.block_on(client.post(headers, serde_json::to_vec(order)?.into()))?)
 }
 
-/// The lines that `GET path` answers with 200, as they come.
+/// Sends `GET path` and streams the lines of a 200 response.
 pub(super) fn lines(node: &AskArgs, path: &str) -> Result<impl Iterator<Item = io::Result<String>> + use<>, AskError> {
     let (headers, (runtime, client)) = (node.headers()?, client(&node.admin, path, CALL_TIMEOUT)?);
     let body = runtime.block_on(client.stream(headers))?.map_err(|answer| refused(&answer))?;
     Ok(BufReader::new(BodyReader { body, unread: Bytes::new(), runtime }).lines())
 }
 
-/// One segment of a path, or one value of a query, whatever it holds.
+/// Percent-encodes a path segment or a query value.
 pub(super) fn encoded(text: &str) -> String {
     utf8_percent_encode(text, RESERVED).to_string()
 }
@@ -166,7 +166,7 @@ fn refused(answer: &Answer) -> AskError {
     AskError::Refused { status: answer.status.as_u16(), body }
 }
 
-/// Says why there is no answer; the exit code for it.
+/// Prints a failed request's error and returns its exit code.
 pub(super) fn complain(node: &AskArgs, error: &AskError) -> Exit {
     super::complain(format_args!("error: {}: {error}", node.admin));
     match error {
@@ -176,7 +176,8 @@ pub(super) fn complain(node: &AskArgs, error: &AskError) -> Exit {
     }
 }
 
-/// Prints a list page by page; `show` prints one as text. Nodes that did not answer are named, and make it unhealthy.
+/// Prints a paginated list; `show` prints one page as text. Nodes that did not reply are named, and the exit code is
+/// then `Unhealthy`.
 pub(super) fn pages(node: &AskArgs, path: &str, wanted: &[(&str, Option<&String>)], show: impl Fn(&Value)) -> Exit {
     let query = wanted.iter().filter_map(|(name, value)| Some(format!("{name}={}", encoded(value.as_ref()?))));
     let query = format!("{path}?limit=1000&{}", query.collect::<Vec<_>>().join("&"));

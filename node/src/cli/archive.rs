@@ -1,4 +1,4 @@
-//! History as lines of JSON: what `starling history` writes and reads.
+//! The JSON Lines format that `starling history` exports and imports.
 //!
 //! ```text
 //! {"starling_history":1,"version":"0.1.0","host":"gw-0","exported_ms":1790000000000,"clean":true}
@@ -8,12 +8,12 @@
 //! ```
 //!
 //! Invariants:
-//! - `frame` is the message, byte for byte as nodes keep it, in base64. Everything else of its line is for people and their
-//!   tools; where it names another place than the frame does, the line is refused.
-//! - `state` is what a slot goes on from; it is there only if the store was closed cleanly, so that an epoch goes on only
-//!   where nothing can be missing.
-//! - Reading is total: any text is a line or a sentence that says why it is none. The end line counts what was before it, so
-//!   that a file that was cut short is noticed.
+//! - `frame` is the stored message, byte for byte, in base64. The other fields of its line are for people and their
+//!   tools. The line is refused if they name a different room, offset, epoch or time than the frame.
+//! - `state` is a slot's resume state. It is written only if the store was closed cleanly, so that an epoch continues
+//!   only if no message can be missing.
+//! - Parsing never panics: any text yields a line or an error message. The end line counts the preceding lines, so that
+//!   a truncated file is detected.
 
 use std::collections::{BTreeSet, HashMap};
 
@@ -32,32 +32,32 @@ mod lines;
 
 pub(crate) use lines::Records;
 
-/// The layout of this version.
+/// The file format version that this build reads and writes.
 const FORMAT: u64 = 1;
 
-/// One line.
+/// One line of a history file.
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) enum Line {
-    /// The first.
+    /// The first line.
     Header(Header),
-    /// What a slot goes on from.
+    /// The resume state of a slot.
     Slot { slot: u16, state: Bytes },
     /// One message.
     Message(Record),
-    /// The last.
+    /// The last line.
     End(Totals),
 }
 
-/// Where a file comes from.
+/// The origin of a history file.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Header {
-    /// Version of the program that wrote it.
+    /// Version of the program that wrote the file.
     pub(crate) version: String,
-    /// Host it was written on.
+    /// Host on which the file was written.
     pub(crate) host: String,
-    /// When, in Unix milliseconds.
+    /// Time of the export, in Unix milliseconds.
     pub(crate) exported_ms: u64,
-    /// Whether the store had been closed cleanly: nothing that was acked is missing.
+    /// Whether the store was closed cleanly, so that no acknowledged message is missing.
     pub(crate) clean: bool,
 }
 
@@ -72,13 +72,13 @@ impl Header {
 /// How many lines of each kind a file has.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Totals {
-    /// Slots with a state.
+    /// Number of slot state lines.
     pub(crate) slots: u64,
-    /// Messages.
+    /// Number of message lines.
     pub(crate) messages: u64,
 }
 
-/// Every field that a line can have and that is looked at.
+/// The fields that the parser reads, for all kinds of line.
 #[derive(Debug, Default, Deserialize)]
 #[serde(default)]
 struct Fields {
@@ -102,7 +102,7 @@ struct Fields {
 }
 
 impl Line {
-    /// The line, without its end; `None` for a record whose body is no message of this version.
+    /// Serializes the line, without a newline. Returns `None` if this version cannot decode the record's frame.
     pub(crate) fn text(&self) -> Option<String> {
         Some(match self {
             Line::Header(Header { version, host, exported_ms, clean }) => json!({
@@ -117,10 +117,10 @@ impl Line {
         })
     }
 
-    /// Reads a line.
+    /// Parses a line.
     ///
     /// # Errors
-    /// Why it is none; completes the sentence "line 3 …".
+    /// The reason why the line is invalid. It completes the sentence "line 3 …".
     pub(crate) fn read(text: &str) -> Result<Line, String> {
         let fields: Fields = serde_json::from_str(text).map_err(|error| format!("cannot be read: {error}"))?;
         match &fields {
@@ -141,7 +141,7 @@ impl Line {
 
 fn message(record: &Record) -> Option<String> {
     let frame = Frame::decode(record.body.clone()).ok()?;
-    // What is no event (there is none today) is kept all the same, without its words.
+    // A frame that holds no event (none exists today) is still exported, without `event` and `args`.
     let item = envelope::item(&frame).unwrap_or_else(|| {
         json!({ "offset": frame.n, "epoch": envelope::epoch(frame.lineage), "time_ms": frame.time_ms }).to_string()
     });
@@ -152,7 +152,7 @@ fn message(record: &Record) -> Option<String> {
     Some(format!("{{{},{},{}}}", inside(&place), inside(&item), inside(&bytes)))
 }
 
-/// What stands between the braces of an object.
+/// Strips the outer braces from a JSON object.
 fn inside(object: &str) -> &str {
     object.strip_prefix('{').and_then(|object| object.strip_suffix('}')).unwrap_or(object)
 }
@@ -168,17 +168,18 @@ fn slot(slot: u16, state: &str) -> Result<Line, String> {
     }
     Resume::decode(state.clone())
         .map(|_| Line::Slot { slot, state })
-        .ok_or_else(|| "has a state that is none".to_owned())
+        .ok_or_else(|| "has an invalid slot state".to_owned())
 }
 
 fn record(fields: &Fields, frame: &str) -> Result<Record, String> {
     let body = bytes_of("frame", frame)?;
     if fields.sum != sum(&body) {
-        return Err("is damaged: its frame does not have its sum".to_owned());
+        return Err("is damaged: its frame does not match its checksum".to_owned());
     }
-    let frame = Frame::decode(body.clone()).map_err(|error| format!("holds no message of this version: {error}"))?;
+    let frame = Frame::decode(body.clone())
+        .map_err(|error| format!("holds a frame that this version cannot decode: {error}"))?;
     if frame.slot != frame.room.slot() || frame.n == 0 || frame.is_volatile() {
-        return Err("holds a message that no history keeps".to_owned());
+        return Err("holds a message that is not valid in stored history".to_owned());
     }
     let said = (&*fields.namespace, &*fields.room, fields.offset, &*fields.epoch, fields.time_ms);
     let epoch = envelope::epoch(frame.lineage);
@@ -192,7 +193,7 @@ fn bytes_of(name: &str, text: &str) -> Result<Bytes, String> {
     STANDARD.decode(text).map(Bytes::from).map_err(|error| format!("has a \"{name}\" that is no base64: {error}"))
 }
 
-/// A file as it is read, line by line: what may follow what.
+/// Validates the order and the totals of a history file, line by line.
 #[derive(Debug, Default)]
 pub(crate) struct Reading {
     header: Option<Header>,
@@ -203,22 +204,22 @@ pub(crate) struct Reading {
 }
 
 impl Reading {
-    /// Takes the next line and gives it back if it may stand there.
+    /// Parses the next line and checks that it is allowed at this position.
     ///
     /// # Errors
-    /// Why not; completes the sentence "line 3 …".
+    /// The reason why the line is refused. It completes the sentence "line 3 …".
     pub(crate) fn handle_line(&mut self, text: &str) -> Result<Line, String> {
         let line = Line::read(text)?;
         if self.ended {
-            return Err("stands behind the end line".to_owned());
+            return Err("comes after the end line".to_owned());
         }
         if self.header.is_none() != matches!(line, Line::Header(_)) {
-            return Err("must be the header if it is the first line, and only then".to_owned());
+            return Err("must be the header if it is the first line, and must not be one otherwise".to_owned());
         }
         match &line {
             Line::Header(header) => self.header = Some(header.clone()),
             Line::Slot { slot, .. } if self.slots.insert(*slot) => self.seen.slots += 1,
-            Line::Slot { slot, .. } => return Err(format!("says the state of slot {slot} again")),
+            Line::Slot { slot, .. } => return Err(format!("repeats the state of slot {slot}")),
             Line::Message(record) => {
                 let newest = self.newest.entry(record.room.clone()).or_default();
                 if *newest >= record.n {
@@ -230,7 +231,7 @@ impl Reading {
             Line::End(totals) if *totals == self.seen => self.ended = true,
             Line::End(totals) => {
                 return Err(format!(
-                    "ends {} messages and {} slots, but {} and {} were before it",
+                    "counts {} messages and {} slots, but the file has {} and {}",
                     totals.messages, totals.slots, self.seen.messages, self.seen.slots
                 ));
             }
@@ -238,10 +239,10 @@ impl Reading {
         Ok(line)
     }
 
-    /// What the file held: rooms and totals.
+    /// Returns the number of rooms in the file, and its totals.
     ///
     /// # Errors
-    /// The file is not whole.
+    /// The file is truncated.
     pub(crate) fn finish(&self) -> Result<(usize, Totals), String> {
         if self.ended {
             Ok((self.newest.len(), self.seen))

@@ -1,6 +1,6 @@
-//! `starling config`: check, show, init, env.
+//! `starling config`: check, show, init and env.
 //!
-//! Invariants: none of them starts anything; `init` never overwrites a file.
+//! Invariants: no subcommand starts a node, and `init` never overwrites a file.
 
 use std::fs::OpenOptions;
 use std::io::Write;

@@ -1,10 +1,11 @@
-//! `starling dev`: a cluster of real processes on this machine, one command, one terminal, and a demo of it.
+//! `starling dev`: runs a cluster of real processes on this machine from one terminal, with a demo page.
 //!
 //! Invariants:
-//! - Every node is this executable with `serve`: nothing is simulated, and killing one is a fair experiment.
-//! - Nodes run in process groups of their own, so that Ctrl-C reaches them once, through us, and as SIGTERM.
-//! - A node that ends by itself is reported and the others go on; the command ends when all have ended.
-//! - The demo is part of this command alone: a node has nothing of it, so that nothing of it can be left on anywhere else.
+//! - Every node is this executable running `serve`. Nothing is simulated, so killing a node is a real failure.
+//! - Each node has its own process group. Ctrl-C therefore reaches it only once, as a SIGTERM from this supervisor.
+//! - A node that exits on its own is reported, and the others keep running. The command ends when all nodes have
+//!   exited.
+//! - The demo lives only in this command, not in the node, so it cannot be left enabled in production.
 
 mod demo;
 mod nodes;
@@ -25,7 +26,7 @@ use nodes::Nodes;
 use plan::Plan;
 use process::{End, Phase};
 
-/// How long nodes may take to stop before they are killed: longer than a drain, shorter than patience.
+/// How long nodes may take to stop before they are killed. This is longer than a drain.
 const STOP_PATIENCE: Duration = Duration::from_secs(15);
 
 pub(super) fn run(arguments: DevArgs) -> Exit {
@@ -43,7 +44,7 @@ fn run_nodes(arguments: DevArgs) -> anyhow::Result<Exit> {
     plan.prepare()?;
     let runtime = runtime::single_threaded()?;
     let exit = runtime.block_on(supervise(Arc::new(plan)));
-    // A question to a node may still wait for its answer on a helper thread; nobody needs it any more.
+    // A request to a node may still be blocking a helper thread. Do not wait for it.
     runtime.shutdown_background();
     exit
 }
@@ -51,12 +52,12 @@ fn run_nodes(arguments: DevArgs) -> anyhow::Result<Exit> {
 async fn supervise(plan: Arc<Plan>) -> anyhow::Result<Exit> {
     let mut interrupt = signal(SignalKind::interrupt())?;
     let mut terminate = signal(SignalKind::terminate())?;
-    // The terminal was closed; nodes would go on without it.
+    // SIGHUP means that the terminal was closed. The nodes would otherwise keep running.
     let mut hangup = signal(SignalKind::hangup())?;
     let (phase, _) = watch::channel(Phase::Run);
     let nodes = Arc::new(Nodes::new(plan.nodes));
     say(format_args!("starting {} node(s), data in {}, Ctrl-C stops them", plan.nodes, plan.dir.display()));
-    // Dropped at the end, which ends what is in it.
+    // Dropping the set aborts its tasks.
     let mut services = JoinSet::new();
     let demo = demo::serve(&plan, &nodes, &mut services).await;
     let mut running = JoinSet::new();
@@ -68,7 +69,7 @@ async fn supervise(plan: Arc<Plan>) -> anyhow::Result<Exit> {
     let patience = tokio::time::sleep(Duration::MAX);
     tokio::pin!(ready, patience);
     let mut waiting = true;
-    // Every arm may be dropped and polled again: receivers, joins, and futures pinned outside the loop.
+    // Every arm is cancel safe: receivers, joins, and futures pinned outside the loop.
     loop {
         tokio::select! {
             () = &mut ready, if waiting => {
@@ -79,7 +80,7 @@ async fn supervise(plan: Arc<Plan>) -> anyhow::Result<Exit> {
             Some(_) = terminate.recv() => advance(&phase),
             Some(_) = hangup.recv() => advance(&phase),
             () = &mut patience => {
-                complain("some nodes do not stop, killing them");
+                complain("some nodes did not stop in time; killing them");
                 phase.send_replace(Phase::Kill);
                 patience.set(tokio::time::sleep(Duration::MAX));
                 continue;
@@ -106,7 +107,7 @@ fn advance(phase: &watch::Sender<Phase>) {
     phase.send_modify(|phase| *phase = if *phase == Phase::Run { Phase::Stop } else { Phase::Kill });
 }
 
-/// Tells that a node ended, unless it was asked to and did so in order. Returns whether all is well.
+/// Reports a node's exit unless it was requested and clean. Returns `false` if the exit was a failure.
 fn reported_as_well(ended: &End, phase: Phase) -> bool {
     let (index, status) = ended;
     let name = Plan::name(*index);

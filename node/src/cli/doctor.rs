@@ -1,9 +1,10 @@
-//! `starling doctor`: whether this machine can run the node that the configuration describes, and what to do where not.
+//! `starling doctor`: checks whether this machine can run the configured node, and suggests fixes.
 //!
 //! Invariants:
-//! - Nothing is changed: ports are let go again, the store is opened as a copy, what is written for a try is removed.
-//! - `fail` is what keeps a node from starting or from doing its work, `warn` what will hurt later; each says what to do.
-//! - A running node is not disturbed, and what only it may hold (ports, the data directory) is then in order.
+//! - Nothing is changed. Ports are released again, the store is opened as a copy, and probe files are removed.
+//! - `fail` means that the node cannot start or work, and `warn` that it will have trouble later. Both come with a
+//!   remedy.
+//! - A running node is not disturbed. Its hold on the ports and the data directory is not reported as a problem.
 
 mod machine;
 mod network;
@@ -14,7 +15,7 @@ use serde_json::json;
 use super::{DoctorArgs, Exit, say, sources};
 use crate::config::{Loaded, Problem};
 
-/// How something is.
+/// The severity of a finding.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum State {
     Ok,
@@ -32,14 +33,14 @@ impl State {
     }
 }
 
-/// What one look at something found.
+/// The result of one check.
 #[derive(Clone, Debug)]
 struct Finding {
-    /// What was looked at, in one or two words.
+    /// The subject of the check, in one or two words.
     about: &'static str,
     state: State,
     found: String,
-    /// What to do; empty where all is well.
+    /// The suggested fix; empty if the check passed.
     to_do: String,
 }
 
@@ -110,7 +111,7 @@ fn look_at(loaded: &Loaded, findings: &mut Vec<Finding>) {
 fn line(finding: &Finding) -> String {
     let Finding { about, state, found, to_do } = finding;
     let to_do = if to_do.is_empty() { String::new() } else { format!("\n      {:<15}  -> {to_do}", "") };
-    // Names of files and hosts come from outside; a line break in one would forge a second finding.
+    // File and host names are external input. A line break in one would forge a second finding.
     let found: String = found.chars().filter(|c| !c.is_control()).collect();
     format!("{:<4}  {about:<15}  {found}{to_do}", state.as_str())
 }

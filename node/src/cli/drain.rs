@@ -1,18 +1,20 @@
-//! `starling drain`: stops a node, and waits for its end if asked to.
+//! `starling drain`: shuts a node down gracefully, and optionally waits until it has exited.
 //!
-//! Invariants: a second one changes nothing unless it is more urgent; a node that answers no more has ended.
+//! Invariants: a second request changes nothing unless it is more urgent. A node that no longer responds counts as
+//! exited.
 
 use std::{thread::sleep, time::Duration};
 
 use super::{DrainArgs, Exit, admin_client, say};
 use crate::api::{DrainReport, DrainState};
 
-/// How often the node is asked how far it is.
+/// Interval between progress requests.
 const LOOK: Duration = Duration::from_secs(1);
-/// So often in a row it does not answer before it counts as ended: it is busy for a moment while it writes its store.
+/// Consecutive failed requests after which the node counts as exited. It is briefly unresponsive while it flushes its
+/// store.
 const SILENT_MAX: u32 = 3;
 
-/// Asks and waits.
+/// Requests the drain and prints its progress.
 pub(super) fn run(arguments: &DrainArgs) -> Exit {
     let DrainArgs { ask: node, now, wait } = arguments;
     let order = serde_json::json!({ "now": now });

@@ -1,7 +1,7 @@
-//! `starling explain ROOM`: where a room is. Who orders it, who holds the second copy, who votes, and who should. With `--action`:
-//! whether a client may use it, and which rule says so.
+//! `starling explain ROOM`: shows a room's current owner, replica and witness, and those that the ring assigns. With
+//! `--action`, shows whether a client may use the room and which rule decides.
 //!
-//! Invariant: it says what the nodes say that answered; who did not is named.
+//! Invariant: the output reflects the nodes that replied, and names those that did not.
 
 use clap::Args;
 
@@ -13,19 +13,19 @@ use crate::{
     util::terminal::{printable, printable_json},
 };
 
-/// Who wants to do what.
+/// The client and the action to check.
 #[derive(Debug, Args)]
 pub(super) struct RightsArgs {
-    /// Say whether a client may do this in the room, and which rule decides.
+    /// Show whether a client may perform this action in the room, and which rule decides.
     #[arg(long, value_name = "ACTION", value_parser = action)]
     action: Option<Action>,
-    /// The client's user; without one it is nobody in particular.
+    /// The client's user; anonymous if omitted.
     #[arg(long, value_name = "NAME", requires = "action")]
     user: Option<String>,
-    /// The token that the client shows.
+    /// The token that the client presents.
     #[arg(long, value_name = "TOKEN", requires = "action", conflicts_with = "user")]
     token: Option<String>,
-    /// The client is in the room already.
+    /// Assume that the client is already a member of the room.
     #[arg(long, requires = "action")]
     member: bool,
 }
@@ -87,7 +87,7 @@ fn text(placement: &PlacementReport) -> String {
     };
     let PlacementReport { owner: Some(owner), .. } = placement else { return with_silent(lines, placement) };
     if !placement.leads {
-        lines.push(format!("{owner} itself does not say so: it is what others last heard"));
+        lines.push(format!("{owner} has not confirmed this: it is the last state that other nodes know"));
     }
     let now = SeatsReport {
         owner: Some(owner.clone()),
@@ -95,19 +95,19 @@ fn text(placement: &PlacementReport) -> String {
         witness: placement.witness.clone(),
     };
     if now == placement.ring {
-        lines.push("this is where the ring has it".to_owned());
+        lines.push("this matches the ring".to_owned());
     } else {
-        lines.push(format!("the ring would have {ring}"));
+        lines.push(format!("the ring assigns {ring}"));
     }
     with_silent(lines, placement)
 }
 
-/// The seats as they are, and what they are worth.
+/// Describes the slot's current replica set, sync state, term and epoch.
 fn taken(placement: &PlacementReport) -> String {
     let PlacementReport { owner, replica, witness, term, epoch, .. } = placement;
     let whole = match placement.replica_whole {
         Some(true) => " (has everything)",
-        Some(false) => " (is still being filled)",
+        Some(false) => " (backfilling)",
         None => "",
     };
     let term = term.map_or_else(|| "?".to_owned(), |term| term.to_string());
@@ -176,9 +176,8 @@ mod tests {
         };
         assert_eq!(
             text(&led),
-            "lobby of / is in slot 2399\n\
-             owner gw-1, replica gw-2 (is still being filled), witness nobody; term 4, epoch abc\n\
-             the ring would have owner gw-0, replica gw-1, witness gw-2"
+            "lobby of / is in slot 2399\nowner gw-1, replica gw-2 (backfilling), witness nobody; term 4, epoch \
+             abc\nthe ring assigns owner gw-0, replica gw-1, witness gw-2"
         );
         let heard = PlacementReport {
             owner: Some("gw-0".to_owned()),
@@ -190,10 +189,8 @@ mod tests {
         };
         assert_eq!(
             text(&heard),
-            "lobby of / is in slot 2399\n\
-             owner gw-0, replica gw-1 (has everything), witness gw-2; term 4, epoch abc\n\
-             gw-0 itself does not say so: it is what others last heard\n\
-             this is where the ring has it"
+            "lobby of / is in slot 2399\nowner gw-0, replica gw-1 (has everything), witness gw-2; term 4, epoch \
+             abc\ngw-0 has not confirmed this: it is the last state that other nodes know\nthis matches the ring"
         );
     }
 }

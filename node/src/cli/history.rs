@@ -1,10 +1,10 @@
-//! `starling history`: the store of a node that is not running, as a file and back.
+//! `starling history`: exports the store of a stopped node to a file, and imports such a file.
 //!
 //! Invariants:
-//! - A store that is in use is left alone, and one that is opened here is given back as it was found: closed cleanly if it
-//!   was, with what each slot goes on from.
-//! - A file is whole or is not there: it is written under another name and renamed.
-//! - An import that cannot be done in full leaves nothing behind.
+//! - A store that is in use is not touched. A store that was closed cleanly is closed cleanly again, with each slot's
+//!   resume state.
+//! - An export file is complete or absent: it is written under a temporary name and then renamed.
+//! - An import that fails leaves nothing behind.
 
 mod export;
 mod import;
@@ -17,11 +17,11 @@ use serde_json::json;
 use super::{Exit, HistoryArgs, HistoryCommand, complain, say};
 use crate::cli::archive::Totals;
 
-/// What was carried.
+/// The summary of an export or import.
 struct Carried {
     rooms: usize,
     totals: Totals,
-    /// The store had been closed cleanly: the epochs go on.
+    /// Whether the store was closed cleanly, so that its epochs continue.
     clean: bool,
 }
 
@@ -35,7 +35,7 @@ pub(super) fn run(command: &HistoryCommand) -> Exit {
     match carried {
         Ok(carried) => {
             let told = tell(verb, dir, &carried);
-            // Standard output may be the file itself.
+            // Standard output may hold the export itself.
             if to_stdout {
                 complain(told);
             } else {
@@ -59,7 +59,7 @@ fn tell(verb: &str, dir: &HistoryArgs, carried: &Carried) -> String {
     format!("{verb} {messages} messages of {rooms} rooms; {epochs}")
 }
 
-/// Refuses to work where a node does.
+/// Fails if a running node uses the data directory.
 fn refuse_if_in_use(dir: &Path) -> anyhow::Result<()> {
     let in_use = persistence::is_in_use(dir)?;
     anyhow::ensure!(!in_use, "{} is in use by a running node: stop it first", dir.display());

@@ -1,4 +1,4 @@
-//! `starling publish ROOM EVENT JSON`: says something to a room from a shell.
+//! `starling publish ROOM EVENT JSON`: publishes an event to a room from a shell.
 
 use clap::Args;
 use serde_json::{Value, json};
@@ -13,15 +13,15 @@ use super::{
 pub(super) struct PublishArgs {
     /// The room.
     room: String,
-    /// The event that its members receive.
+    /// The event name.
     event: String,
     /// Arguments of the event, each a JSON value: text needs its own quotes, as in '"hello"'.
     #[arg(value_name = "JSON")]
     args: Vec<String>,
-    /// Its namespace.
+    /// The room's namespace.
     #[arg(long, value_name = "NAME", default_value = "/")]
     namespace: String,
-    /// A repeat with the same id within two minutes has no effect.
+    /// Idempotency key: a repeat with the same id within two minutes has no effect.
     #[arg(long)]
     id: Option<String>,
     #[command(flatten)]

@@ -1,17 +1,17 @@
-//! `starling rebalance`: moves connections to emptier nodes, and waits until they have moved if asked to.
+//! `starling rebalance`: moves connections to less loaded nodes, and optionally waits until they have moved.
 //!
-//! Invariant: without a reason to move anything nothing is moved, and that is no failure.
+//! Invariant: if the cluster is already balanced, nothing moves and the command succeeds.
 
 use std::{thread::sleep, time::Duration};
 
 use super::{Exit, RebalanceArgs, admin_client, say};
 use crate::api::{NodeMoves, RebalanceOrder, RebalanceReport};
 
-/// How often the node is asked how it stands.
+/// Interval between progress requests.
 const LOOK: Duration = Duration::from_secs(1);
 const PATH: &str = "/api/rebalance";
 
-/// Asks and waits.
+/// Sends the request and prints the progress.
 pub(super) fn run(arguments: &RebalanceArgs) -> Exit {
     let RebalanceArgs { ask: node, limit, over, dry_run, stop, look, wait } = arguments;
     let over_ms = over.map(|seconds| seconds.saturating_mul(1_000));

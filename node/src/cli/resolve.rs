@@ -1,15 +1,15 @@
-//! Addresses of HOST:PORT, for commands that have no runtime of their own.
+//! Resolves HOST:PORT for commands that have no async runtime.
 //!
-//! Invariant: names are looked up as a running node does it (`mesh::dns`), never by the C library: in an image that holds one
-//! static binary there is none to ask.
+//! Invariant: names are resolved as in a running node (`mesh::dns`), never by the C library, which an image with one
+//! static binary lacks.
 
 use crate::util::runtime;
 use std::{io, net::SocketAddr};
 
-/// The addresses that HOST:PORT has now. Blocks for a few seconds at most.
+/// Resolves HOST:PORT to its current addresses. Blocks for at most a few seconds.
 ///
 /// # Errors
-/// It is none, has none, or nobody who knows could be asked.
+/// The name is malformed or has no address, or no name server could be reached.
 pub(super) fn resolve(name: &str) -> io::Result<Vec<SocketAddr>> {
     runtime::single_threaded()?.block_on(mesh::dns::resolve(name))
 }

@@ -1,4 +1,4 @@
-//! `starling rooms`: which rooms have members, and how many.
+//! `starling rooms`: lists the rooms that have members, with their member counts.
 
 use clap::Args;
 use serde_json::Value;
@@ -12,7 +12,7 @@ use crate::util::terminal::printable;
 
 #[derive(Debug, Args)]
 pub(super) struct RoomsArgs {
-    /// Their namespace.
+    /// The namespace to list.
     #[arg(long, value_name = "NAME", default_value = "/")]
     namespace: String,
     #[command(flatten)]
@@ -29,7 +29,7 @@ pub(super) fn run(arguments: &RoomsArgs) -> Exit {
     })
 }
 
-/// Names of rooms, one after the other.
+/// Joins a JSON array of room names with spaces.
 pub(super) fn names(rooms: &Value) -> String {
     rooms.as_array().into_iter().flatten().filter_map(Value::as_str).collect::<Vec<_>>().join(" ")
 }

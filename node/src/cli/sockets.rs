@@ -1,4 +1,4 @@
-//! `starling sockets`: who is connected, and in which rooms.
+//! `starling sockets`: lists connected sockets with their users and rooms.
 
 use clap::Args;
 
@@ -15,10 +15,10 @@ pub(super) struct SocketsArgs {
     /// Only members of this room.
     #[arg(long)]
     room: Option<String>,
-    /// Only those of this user.
+    /// Only sockets of this user.
     #[arg(long, conflicts_with = "room")]
     user: Option<String>,
-    /// Their namespace.
+    /// The namespace to list.
     #[arg(long, value_name = "NAME", default_value = "/")]
     namespace: String,
     #[command(flatten)]

@@ -1,6 +1,7 @@
-//! Collects what a configuration is made from: the named file, the environment, the flags, facts of this machine.
+//! Collects the configuration sources: the named file, the environment, the flags and host properties.
 //!
-//! Invariants: the only place that reads the environment; a variable that is not UTF-8 is kept readable rather than lost.
+//! Invariants: only this module reads the environment. A variable that is not UTF-8 is converted lossily instead of
+//! being dropped.
 
 use std::{path::Path, thread};
 
@@ -24,7 +25,7 @@ pub(super) fn load(arguments: &ServeArgs) -> Result<Loaded, Vec<Problem>> {
     loaded
 }
 
-/// Everything that can be known before the configuration is read.
+/// Gathers all sources, without parsing them.
 pub(super) fn gather(arguments: &ServeArgs) -> Sources {
     Sources {
         file: arguments.config.as_ref().map(|path| File::read(path.display().to_string())),
@@ -50,7 +51,7 @@ fn facts() -> Facts {
     }
 }
 
-/// The flags that were given (interface.md 3).
+/// The flags that were given, each with the key that it sets.
 pub(super) fn flags(arguments: &ServeArgs) -> Vec<Flag> {
     let single = [
         ("--listen", "server.listen", &arguments.listen),

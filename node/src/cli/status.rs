@@ -1,7 +1,8 @@
-//! `starling status`: how the cluster is, in a few lines and an exit code, so that it doubles as a check.
+//! `starling status`: prints the cluster's health. Its exit code makes it usable as a check.
 //!
-//! Invariants: healthy means that the asked node is ready, that every member and link it knows is well or left in order,
-//! and that a cluster which could lose a node is safe to; a reason is given for everything else.
+//! Healthy means that the contacted node is ready, that every member and link it knows is up or has left gracefully,
+//! and that a cluster large enough to survive the loss of a node can currently do so. Any other result comes with its
+//! reasons.
 
 use std::fmt::Write;
 
@@ -24,13 +25,13 @@ pub(super) fn run(arguments: &StatusArgs) -> Exit {
     }
 }
 
-/// Whether the asked node is ready, and the cluster as it sees it.
+/// Fetches the node's readiness and its view of the cluster.
 pub(super) fn ask(node: &AskArgs) -> Result<(bool, ClusterReport), AskError> {
     let ready = admin_client::probe(&node.admin, "/readyz")?;
     Ok((ready, admin_client::get(node, "/api/cluster")?))
 }
 
-/// What is not as it should be, one sentence each.
+/// Lists the cluster's problems, one sentence each.
 pub(super) fn complaints(ready: bool, report: &ClusterReport) -> Vec<String> {
     let mut complaints = Vec::new();
     if !ready {
@@ -43,8 +44,8 @@ pub(super) fn complaints(ready: bool, report: &ClusterReport) -> Vec<String> {
         complaints.push(format!("the link to {} is {}", link.node, link.state.as_str()));
     }
     complaints.extend(report.silent.iter().map(|node| format!("{node} did not answer")));
-    // One or two nodes are never safe to lose, and are as healthy as they can be. Two of three are not: whoever restarts one node after
-    // the other must not go on.
+    // A cluster of one or two nodes can never lose a node safely, so that is not a problem. Two nodes out of three is
+    // one, because a rolling restart must not continue.
     if let (true, Some(why)) = (complaints.is_empty() && report.could_lose_one(), &report.unsafe_because) {
         complaints.push(format!("not safe to lose a node: {why}"));
     }

@@ -1,6 +1,7 @@
-//! `starling tap ROOM`: what is said in a room, as it is said.
+//! `starling tap ROOM`: prints a room's events as they are published.
 //!
-//! Invariants: what the node left out because this was too slow is said where it is missing; it ends with whoever reads it.
+//! Invariants: events that the node skipped because this reader was too slow are reported in place. The command ends
+//! when its output is closed.
 
 use std::io::Write;
 
@@ -18,10 +19,10 @@ use crate::util::terminal::{printable, printable_json};
 pub(super) struct TapArgs {
     /// The room.
     room: String,
-    /// End after so many lines.
+    /// Exit after this many lines.
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u64).range(1..))]
     count: Option<u64>,
-    /// Its namespace.
+    /// The room's namespace.
     #[arg(long, value_name = "NAME", default_value = "/")]
     namespace: String,
     #[command(flatten)]
@@ -52,10 +53,10 @@ pub(super) fn run(arguments: &TapArgs) -> Exit {
 
 fn told(line: &Value) -> String {
     if let Some(missed) = line["missed"].as_u64() {
-        return format!("-- {missed} events were left out: this reads too slowly");
+        return format!("-- {missed} events were skipped because the output is read too slowly");
     }
     if let Some(gap) = line["gap"].as_object() {
-        return format!("-- continuity was lost; it goes on at offset {} of epoch {}", gap["offset"], gap["epoch"]);
+        return format!("-- gap: the room continues at offset {} of epoch {}", gap["offset"], gap["epoch"]);
     }
     let offset = line["offset"].as_u64().map_or_else(|| "-".to_owned(), |offset| offset.to_string());
     let from = line["from"].as_str().map_or_else(String::new, |from| format!("  from {from}"));

@@ -1,4 +1,4 @@
-//! Tests of the command line itself: what clap makes of words, and flags of keys.
+//! Tests of argument parsing and of the mapping from flags to configuration keys.
 
 use clap::CommandFactory;
 

@@ -1,7 +1,7 @@
-//! `starling token`: makes tokens for tests and tools, and says what is in one and why it would be refused.
+//! `starling token`: mints tokens for tests and tools, inspects them and revokes them.
 //!
-//! Invariants: keys come from files, as for `serve`; a token that the configuration would refuse is not made; what was not signed
-//! by a known key is shown all the same, and said to be refused.
+//! Invariants: keys come from files, as for `serve`. A token that the configuration would refuse is not minted. A token
+//! with an unknown signature is still printed, and reported as refused.
 
 use std::{io::Read, path::PathBuf, time::Duration};
 
@@ -28,26 +28,26 @@ use crate::{
 pub(super) enum TokenCommand {
     /// Print a token for a user, signed with the secret of `auth.jwt.key_file`.
     Mint(Mint),
-    /// Say what is in a token, and whether this configuration takes it; exits 1 if not.
+    /// Print a token's claims and whether this configuration accepts it; exits 1 if not.
     Inspect(Inspect),
-    /// Take tokens from clients before they end, on all nodes: those of a user, one by its name, or everybody's.
+    /// Revoke tokens on all nodes before they expire: by user, by token id, or all.
     Revoke(Revoke),
 }
 
 #[derive(Debug, Args)]
 pub(super) struct Mint {
-    /// The user it names.
+    /// The user name.
     user: String,
-    /// How long it is good for.
+    /// How long the token is valid.
     #[arg(long = "for", value_name = "DURATION", default_value = "1h", value_parser = humantime::parse_duration)]
     lifetime: Duration,
-    /// A room that the user is taken into; repeatable.
+    /// A room that the user joins on connect; repeatable.
     #[arg(long = "room", value_name = "ROOM")]
     rooms: Vec<String>,
-    /// What the user may in some rooms, as `join,publish=chat:*`; repeatable.
+    /// Actions allowed in matching rooms, such as `join,publish=chat:*`; repeatable.
     #[arg(long = "allow", value_name = "ACTIONS=PATTERN", value_parser = capability)]
     capabilities: Vec<Value>,
-    /// JSON that others are shown next to the user.
+    /// JSON that other clients see with the user.
     #[arg(long, value_name = "JSON", value_parser = |text: &str| serde_json::from_str::<Value>(text))]
     info: Option<Value>,
     #[command(flatten)]
@@ -56,9 +56,9 @@ pub(super) struct Mint {
 
 #[derive(Debug, Args)]
 pub(super) struct Inspect {
-    /// The token; read from standard input if left out, which no list of processes shows.
+    /// The token; read from standard input if omitted, which keeps it out of process lists.
     token: Option<String>,
-    /// Print it as JSON.
+    /// Print the result as JSON.
     #[arg(long)]
     json: bool,
     #[command(flatten)]
@@ -68,23 +68,23 @@ pub(super) struct Inspect {
 #[derive(Debug, Args)]
 #[command(group(ArgGroup::new("whose").required(true)))]
 pub(super) struct Revoke {
-    /// Those of this user.
+    /// Revoke the tokens of this user.
     #[arg(long, value_name = "NAME", group = "whose")]
     user: Option<String>,
-    /// The one of this name (`jti`).
+    /// Revoke the token with this id (`jti`).
     #[arg(long, value_name = "NAME", group = "whose")]
     id: Option<String>,
-    /// All.
+    /// Revoke all tokens.
     #[arg(long, group = "whose")]
     everybody: bool,
-    /// Only those that were issued earlier, in Unix seconds.
+    /// Revoke only tokens issued before this time, in Unix seconds.
     #[arg(long, value_name = "SECONDS")]
     issued_before: Option<u64>,
     #[command(flatten)]
     ask: AskArgs,
 }
 
-/// Where the keys are.
+/// Where to find the signing keys.
 #[derive(Debug, Args)]
 struct KeyArgs {
     /// Configuration file (TOML).
@@ -93,7 +93,7 @@ struct KeyArgs {
     /// File with the secret or the public keys [auth.jwt.key_file].
     #[arg(long, value_name = "FILE")]
     key_file: Option<String>,
-    /// How tokens are signed [auth.jwt.algorithm].
+    /// The signature algorithm [auth.jwt.algorithm].
     #[arg(long, value_name = "NAME")]
     algorithm: Option<String>,
 }
@@ -123,10 +123,9 @@ fn revoke(arguments: &Revoke) -> Exit {
         say(json!(report));
     } else {
         say("revoked: their connections are closed, and they do not connect again");
-        report
-            .silent
-            .iter()
-            .for_each(|node| say(format_args!("{node} did not answer; it will learn it from the others")));
+        report.silent.iter().for_each(|node| {
+            say(format_args!("{node} did not answer; it will get the revocation from the other nodes"))
+        });
     }
     Exit::Ok
 }
@@ -211,7 +210,7 @@ fn inspect(arguments: &Inspect) -> Exit {
     if refused.is_none() { Exit::Ok } else { Exit::Failed }
 }
 
-/// A claim as people read it: times with their distance from now.
+/// Formats a claim for people. Times are shown as a date and relative to now.
 fn in_words(name: &str, value: &Value, now_ms: u64) -> String {
     let time = value.as_u64().filter(|_| ["exp", "iat", "nbf"].contains(&name));
     // Later times, such as those in milliseconds, cannot be formatted as dates.
@@ -228,7 +227,7 @@ fn in_words(name: &str, value: &Value, now_ms: u64) -> String {
     }
 }
 
-/// The configuration, with what the flags say of keys, and the keys.
+/// Loads the configuration, with the key flags applied, and the token keys.
 fn load(arguments: &KeyArgs) -> Result<(Config, Keys), Exit> {
     let mut sources = sources::gather(&ServeArgs { config: arguments.config.clone(), ..ServeArgs::default() });
     let flags = [
@@ -249,7 +248,7 @@ fn load(arguments: &KeyArgs) -> Result<(Config, Keys), Exit> {
     Ok((config, keys))
 }
 
-/// The keys of a file, or those that their issuer publishes.
+/// Reads the keys from a file, or fetches them from the issuer's JWKS URL.
 fn keys(jwt: &Jwt) -> Result<Keys, String> {
     let Some(KeySet::Url(url)) = &jwt.jwks else { return Keys::read(jwt) };
     let runtime = runtime::single_threaded();

@@ -1,7 +1,7 @@
-//! `starling top`: the cluster as one node sees it, again every second.
+//! `starling top`: a live view of the cluster from one node, refreshed every second.
 //!
-//! Invariants: what is shown follows from the last two answers alone (`sight`), and the picture from that (`picture`); where
-//! there is no terminal the same picture is printed once, as text. A node that does not answer is said to, and asked again.
+//! Invariants: the displayed values derive from the last two samples alone, and rendering is a pure function of those
+//! values. Without a terminal, the same screen is printed once as text. A failed request is displayed and retried.
 
 mod render;
 mod snapshot;
@@ -34,27 +34,27 @@ use super::{
 };
 use crate::util::clock;
 
-/// How often the node is asked.
+/// Interval between samples.
 const ASK_EVERY: Duration = Duration::from_secs(1);
-/// How often it is asked for rooms, which all nodes have to list.
+/// Interval between room listings, which involve all nodes.
 const ROOMS_EVERY: Duration = Duration::from_secs(5);
-/// Columns and lines of the printed picture.
+/// Columns and lines of the output when there is no terminal.
 const PRINTED: (u16, u16) = (80, 24);
 
 #[derive(Clone, Debug, Args)]
 pub(super) struct TopArgs {
-    /// Whose rooms are shown.
+    /// The namespace whose rooms are shown.
     #[arg(long, value_name = "NAME", default_value = "/")]
     namespace: String,
     #[command(flatten)]
     ask: AskArgs,
 }
 
-/// What the keyboard changed.
+/// The view state that the keyboard controls.
 #[derive(Debug, Default, PartialEq)]
 struct Wishes {
     order: Order,
-    /// Nothing moves while this is true.
+    /// Whether the display is paused.
     held: bool,
     leaves: bool,
 }
@@ -71,12 +71,12 @@ pub(super) fn run(arguments: &TopArgs) -> Exit {
     let mut terminal = match ratatui::try_init() {
         Ok(terminal) => terminal,
         Err(error) => {
-            super::complain(format_args!("error: this terminal cannot be drawn on: {error}"));
+            super::complain(format_args!("error: cannot initialize the terminal: {error}"));
             return Exit::Failed;
         }
     };
     let asking = arguments.clone();
-    // Nobody waits for it at the end: it may itself wait for a node that is silent.
+    // The thread is not joined at exit, because it may be blocked on an unresponsive node.
     thread::spawn(move || ask_on(&asking, first, &told));
     let watched = watch(&mut terminal, &answers, &arguments.ask.admin);
     ratatui::restore();
@@ -89,7 +89,7 @@ pub(super) fn run(arguments: &TopArgs) -> Exit {
     }
 }
 
-/// One look, after a second in which something can happen.
+/// Takes a second sample after one second, so that rates are known, and prints the result once.
 fn print(arguments: &TopArgs, first: &Answer) -> Exit {
     thread::sleep(ASK_EVERY);
     let now = match look(arguments, Some(first)) {
@@ -108,7 +108,7 @@ fn print(arguments: &TopArgs, first: &Answer) -> Exit {
     Exit::Ok
 }
 
-/// Asks again and again, until nobody listens.
+/// Polls the node and sends each sample, until the receiver is dropped.
 fn ask_on(arguments: &TopArgs, first: Answer, told: &Sender<Result<Answer, String>>) {
     let mut last = first.clone();
     let mut answer = Ok(first);
@@ -173,7 +173,7 @@ impl Wishes {
     }
 }
 
-/// Asks the node for everything that is shown; rooms are those of `last` while these are fresh.
+/// Fetches one sample from the node. Reuses the rooms of `last` while they are fresh.
 fn look(arguments: &TopArgs, last: Option<&Answer>) -> Result<Answer, AskError> {
     let (ready, report) = status::ask(&arguments.ask)?;
     let at = clock::now();
@@ -185,7 +185,7 @@ fn look(arguments: &TopArgs, last: Option<&Answer>) -> Result<Answer, AskError> 
     Ok(Answer { at, ready, report, namespace: arguments.namespace.clone(), rooms, rooms_at })
 }
 
-/// Rooms and their members: of the first thousand by name.
+/// Fetches the first thousand rooms by name, with their member counts.
 fn rooms(arguments: &TopArgs) -> Result<Vec<(String, u64)>, AskError> {
     let path = format!("/api/rooms?limit=1000&namespace={}", admin_client::encoded(&arguments.namespace));
     let page: Value = admin_client::get(&arguments.ask, &path)?;

@@ -1,4 +1,4 @@
-//! What the admin port is answered about the rights of clients.
+//! Implements the admin API's `explain` and `revoke` calls.
 
 use std::sync::Arc;
 
@@ -19,7 +19,7 @@ use crate::{
     util::clock,
 };
 
-/// See the module.
+/// Explains access decisions and revokes tokens for the admin port.
 pub(crate) struct Desk(pub(crate) Arc<Context>);
 
 impl Rights for Desk {
@@ -46,11 +46,7 @@ impl Rights for Desk {
         };
         let user = identity.name();
         if self.0.sid_keys.find(|key| socket_id::place(room, key)).is_some() {
-            return report(
-                Some(&Code::Forbidden),
-                user,
-                "the room is that of a socket, and that socket's alone".into(),
-            );
+            return report(Some(&Code::Forbidden), user, "the room is private to one socket".into());
         }
         let capabilities = identity.grant.as_ref().map_or(&[][..], |grant| &grant.capabilities);
         let who = Subject { user, capabilities, member: *member };
@@ -73,17 +69,16 @@ impl Rights for Desk {
                 (None, None) => Whose::Everybody,
             };
             if !self.0.gate.takes_tokens() {
-                return Err("this node takes no tokens: auth.jwt is not configured".to_owned());
+                return Err("this node does not accept tokens: auth.jwt is not configured".to_owned());
             }
             let longest = (now + LEEWAY).saturating_add(self.0.settings().config.auth.jwt.max_lifetime.as_secs());
             let until = order.expires_at.map_or(longest, |at| at.min(longest));
-            // Whoever signs in again in this very second has a token that cannot be told from the old ones.
+            // Include the current second: a token issued later in this second cannot be distinguished from the old
+            // ones.
             let issued_before = order.issued_before.unwrap_or(now + 1);
             let entry = (whose, Span { issued_before, until });
             let Some(silent) = anti_entropy::tell(&self.0, &Revocations(&self.0), entry).await else {
-                return Err(
-                    "so much is revoked that no more can be remembered; it is forgotten as tokens end".to_owned()
-                );
+                return Err("the revocation list is full; entries are removed as their tokens expire".to_owned());
             };
             Ok(RevokeReport { until, partial: !silent.is_empty(), silent })
         })
@@ -91,7 +86,7 @@ impl Rights for Desk {
 }
 
 impl Desk {
-    /// A rule as whoever wrote it finds it again.
+    /// Describes a rule so that an operator can find it in the configuration.
     fn because(&self, namespace: &str, action: Action, rule: Rule<'_>) -> String {
         let key = match action {
             Action::Join => "allow_join",
@@ -102,15 +97,15 @@ impl Desk {
         };
         match rule {
             Rule::Token(rooms) => format!("the token allows it for rooms {rooms:?}"),
-            Rule::Owner => "the room is another user's own".to_owned(),
+            Rule::Owner => "the room is private to another user".to_owned(),
             Rule::Room(pattern) => {
                 format!("{key} of the [[namespace.rooms]] with pattern = {pattern:?} in namespace {namespace:?}")
             }
             Rule::Namespace => format!("{key} of the [[namespace]] {namespace:?}"),
             Rule::Default if self.0.settings().policy.has(namespace) => {
-                "development: what is not written is allowed".to_owned()
+                "development mode: anything not configured is allowed".to_owned()
             }
-            Rule::Default => format!("no [[namespace]] {namespace:?} is written"),
+            Rule::Default => format!("no [[namespace]] {namespace:?} is configured"),
         }
     }
 }

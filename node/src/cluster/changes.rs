@@ -1,12 +1,12 @@
-//! What happened to others between two views, in words.
+//! Derives membership events from two successive views of the cluster.
 //!
-//! Invariant: each process counts by its generation: one that came back after a restart joined, whatever became of the one before.
+//! Invariant: a member is identified by node and generation, so a restarted node always counts as joined.
 
 use mesh::{Member, MemberState, View};
 
 use crate::metrics::MemberEvent;
 
-/// What happened. A suspicion that was over before a view was made is none.
+/// Returns the membership events between two views. A suspicion that was cleared between the views yields no event.
 pub(crate) fn changes(before: &View, after: &View) -> impl Iterator<Item = MemberEvent> {
     let known: Vec<&Member> = before.members.iter().chain(&before.outside).collect();
     after.members.iter().chain(&after.outside).filter_map(move |member| {
@@ -19,7 +19,7 @@ fn change(before: Option<MemberState>, after: MemberState) -> Option<MemberEvent
     use MemberState::{Alive, Down, Draining, Suspect};
     match (before, after) {
         (Some(before), after) if before == after => None,
-        // Somebody told us of one that is gone.
+        // The member was already down when this node first learned of it.
         (None, Down) => None,
         (Some(Suspect), Alive) => Some(MemberEvent::Cleared),
         (None | Some(Down | Draining), Alive | Suspect) => Some(MemberEvent::Joined),

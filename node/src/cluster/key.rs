@@ -1,11 +1,12 @@
-//! The cluster key of the files, and its replacement while the node runs.
+//! Loads the cluster key from its files and rotates it while the node runs.
 //!
-//! `cluster.key_file` holds the key; a file beside it whose name ends in `.previous`, if there is one, holds the key that is
-//! accepted too. They are looked at as `reload` says.
+//! `cluster.key_file` holds the current key. An optional file with the same name plus `.previous` holds a second key
+//! that is also accepted. Both files are polled for changes.
 //!
 //! Invariants:
-//! - what the files hold is in no message: keys are told apart by their names;
-//! - the current key is read first: whoever replaces both writes `.previous` first, and no look sees the new key alone.
+//! - Key material never appears in a log line or an error. Keys are identified by their names.
+//! - The current key is read first. An operator who replaces both files writes `.previous` first, so no poll sees the
+//!   new key alone.
 
 use std::path::Path;
 
@@ -17,14 +18,14 @@ use crate::{
     util::{file_watch, key_file::BOM},
 };
 
-/// Reads the key, and the previous one if there is one.
+/// Reads the current key, and the previous key if its file exists.
 ///
 /// # Errors
-/// A sentence that says which file cannot serve, and why.
+/// A message that names the unusable file and the cause.
 pub(crate) fn read(path: &Path) -> Result<ClusterKeys, String> {
     let current = key(path)?;
     let previous = previous_of(path).map(|path| key(&path)).transpose()?;
-    // While both files are being replaced they may hold the same for a moment.
+    // During a rotation, both files may briefly hold the same key.
     let previous = previous.filter(|previous| previous.name() != current.name());
     Ok(ClusterKeys { current, previous })
 }
@@ -41,14 +42,14 @@ fn key(path: &Path) -> Result<ClusterKey, String> {
         });
         bytes = saved.trim_ascii().to_vec();
     }
-    ClusterKey::from_bytes(&bytes).map_err(|error| format!("{} is no cluster key: {error}", path.display()))
+    ClusterKey::from_bytes(&bytes).map_err(|error| format!("{} is not a valid cluster key: {error}", path.display()))
 }
 
 fn names(keys: &ClusterKeys) -> Vec<String> {
     keys.iter().map(ClusterKey::name).collect()
 }
 
-/// Keeps the keys those of the files, for as long as the node lives. `keys` are those it started with.
+/// Polls the key files and applies changes for the lifetime of the node. `keys` are the keys loaded at startup.
 pub(crate) async fn watch(context: &Context, keys: Option<ClusterKeys>) {
     let path = context.settings().config.cluster.key_file.clone();
     let (Some(path), Some(keys)) = (path, keys) else {

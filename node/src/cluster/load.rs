@@ -1,6 +1,6 @@
-//! How busy this node is, for whoever looks at the cluster.
+//! Measures this node's load for cluster reports.
 //!
-//! Invariant: what cannot be read is 0, and nothing here waits.
+//! Invariant: a value that cannot be read is 0, and nothing here blocks.
 
 use mesh::wire::request::Load;
 
@@ -10,7 +10,7 @@ use crate::{
     shard::context::Context,
 };
 
-/// This node's own.
+/// Measures this node's current load.
 pub(crate) fn load(context: &Context) -> Load {
     let metrics = &context.metrics;
     let process = process::read().ok();
@@ -32,7 +32,7 @@ pub(crate) fn load(context: &Context) -> Load {
     }
 }
 
-/// As the admin port says it.
+/// Converts a load measurement to its admin API form.
 pub(super) fn report(load: &Load) -> LoadReport {
     let Load { uptime_s, published, delivered, delivery_times, lagging, cpu_ms, memory, files: (files, files_max) } =
         *load;

@@ -1,6 +1,8 @@
-//! Who has which part in a room's slot: asked of all nodes, because only those with a seat know.
+//! Reports the replica set of a room's slot. All nodes are queried, because only the members of the set know it.
 //!
-//! Invariants: as `cluster`; where the ring would have a slot is said beside who has it, and never instead of it.
+//! Invariants:
+//! - A peer that does not reply in time is listed in `silent`.
+//! - The ring's assignment is reported beside the actual replica set, never in its place.
 
 use mesh::{
     NodeId,
@@ -24,7 +26,7 @@ use crate::{
 };
 
 impl Cluster {
-    /// Never waits longer than for `FIGURES_TIMEOUT`.
+    /// Builds the placement report of a room. Waits at most `STATUS_TIMEOUT` for replies.
     pub(super) async fn place(&self, namespace: &str, room: &str) -> PlacementReport {
         let slot = mesh::slot_of(namespace, room);
         let mark = self.context.forgotten.mark(&RoomKey::new(namespace, room));
@@ -62,7 +64,7 @@ impl Cluster {
     }
 }
 
-/// What this node knows; `None` if the slot's shard does not say so in time.
+/// This node's term state for a slot. `None` if the slot's shard does not reply in time.
 async fn own(context: &Context, slot: u16) -> Option<Seats> {
     let (reply, told) = oneshot::channel();
     let shard = context.shard_of_slot(slot);
@@ -70,7 +72,7 @@ async fn own(context: &Context, slot: u16) -> Option<Seats> {
     timeout(FIGURES_TIMEOUT, told).await.ok()?.ok()
 }
 
-/// The report with what is known of the seats; `mark` as in `forgotten`.
+/// Fills the report from a slot's term state. `mark` is the room's tombstone, which changes its epoch.
 fn tell(report: PlacementReport, seats: Seats, mark: u64, name: impl Fn(NodeId) -> String) -> PlacementReport {
     let Some(Term { id, triple, .. }) = seats.term else { return report };
     let replica_whole = match seats.part {

@@ -1,7 +1,9 @@
-//! Moving connections between nodes, as the admin port is asked to.
+//! Coordinates a rebalance of connections that was requested on the admin port.
 //!
-//! Invariants: the asked node plans for all, from figures of this moment; an order that any figure is missing for is
-//! refused; a node that cannot be told what to do is said to be silent.
+//! Invariants:
+//! - The node that receives the request plans for all nodes, from current connection counts.
+//! - The request is refused if any count is missing.
+//! - A node that does not reply to its command is listed in `silent`.
 
 mod plan;
 mod run;
@@ -55,7 +57,7 @@ impl Coordinator {
             return Ok(self.tell(members, None, |_| Some(Balance::Stop)).await);
         }
         if self.context.departure.urgency() > Urgency::None {
-            return Err("this node stops: ask another".to_owned());
+            return Err("this node stops soon (it is draining): send the request to another node".to_owned());
         }
         let has: Vec<Has> = members.iter().map(|(_, has)| has.clone()).collect();
         let plan = plan::plan(&has, limit)?;
@@ -66,7 +68,7 @@ impl Coordinator {
         Ok(self.tell(members, Some(&plan), said).await)
     }
 
-    /// Everybody who is here or on the way out, by ordinal.
+    /// The connection counts of all members that are not down, sorted by ordinal.
     async fn members(&self) -> Vec<(NodeId, Has)> {
         let report = self.cluster.cluster().await;
         let here = report.members.into_iter().filter(|member| member.state != MemberState::Down);
@@ -77,7 +79,7 @@ impl Coordinator {
         .collect()
     }
 
-    /// Says to each member what it is to do with its limit, if anything; what they answer.
+    /// Sends each member the command that `command_for` derives from its limit, if any, and collects the replies.
     async fn tell(
         &self,
         members: Vec<(NodeId, Has)>,
@@ -106,7 +108,7 @@ impl Coordinator {
         report
     }
 
-    /// Says it to one node. A node of an earlier version does not know what is meant, and says nothing.
+    /// Sends a command to one node. A node of an earlier version does not know the command and does not reply.
     async fn say(&self, node: NodeId, balance: Balance) -> Option<Moving> {
         let context = &self.context;
         if node == context.node {

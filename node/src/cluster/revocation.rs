@@ -1,6 +1,6 @@
-//! Revocations on their way: to all nodes, to those that come later, and over a restart (`facts`).
+//! Replicates revocations to all nodes, including those that join later, and persists them across restarts.
 //!
-//! Invariant: what a node learns counts at once for its clients that are connected, and for those that come.
+//! Invariant: a revocation applies as soon as a node receives it, to connected clients as well as to new ones.
 
 use crate::{
     shard::{
@@ -22,7 +22,7 @@ impl Facts for Revocations<'_> {
 
     const KIND: &'static str = Revoked::KIND;
 
-    /// Has whom they are about closed.
+    /// Merges revocations and has the shards disconnect the affected clients.
     fn learn(&self, facts: Vec<Entry>) -> bool {
         let (mut is_new, mut fits) = (false, true);
         {

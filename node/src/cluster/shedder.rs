@@ -1,7 +1,7 @@
-//! Telling some of a node's connections to leave, over all its shards.
+//! Disconnects a number of the node's connections, spread across its shards.
 //!
-//! Invariants: one node, one pace: shards give up what they are asked for, those with more before those with fewer; a shard
-//! that does not answer is not waited for.
+//! Invariants: the pace applies to the whole node. Shards with more connections shed first. A shard that does not reply
+//! in time is skipped.
 
 use std::time::Duration;
 
@@ -14,26 +14,26 @@ use crate::shard::{
     message::{AdminMessage, Message},
 };
 
-/// How long a shard may take to answer.
+/// How long to wait for a shard's reply.
 const PATIENCE: Duration = Duration::from_secs(1);
 
-/// See the module.
+/// Distributes disconnects among the shards during a drain or a rebalance.
 #[derive(Debug)]
 pub(crate) struct Shedder {
     reason: CloseReason,
-    /// Connections of each shard that can still be told.
+    /// Per shard, the number of connections that can still be disconnected.
     left: Vec<usize>,
 }
 
 impl Shedder {
-    /// Gives up connections for this reason.
+    /// Creates a shedder that closes connections with `reason`, and fetches each shard's connection count.
     pub(crate) async fn new(context: &Context, reason: CloseReason) -> Shedder {
         let mut shedder = Shedder { reason, left: vec![0; context.shards.len()] };
         shedder.ask(context, &vec![0; context.shards.len()]).await;
         shedder
     }
 
-    /// Tells `count` connections to leave (`usize::MAX`: everybody); how many were told.
+    /// Disconnects up to `count` connections (`usize::MAX` for all), and returns how many it disconnected.
     pub(crate) async fn shed(&mut self, context: &Context, count: usize) -> usize {
         if count == 0 {
             return 0;
@@ -61,8 +61,8 @@ impl Shedder {
     }
 }
 
-/// What each shard gives up of `count`: those with most, so that they end together. Without any to give, all are asked: there
-/// may be new ones.
+/// Splits `count` among the shards, fullest first, so that they empty together. If no connections are known, the first
+/// shard gets the whole count, because new ones may have arrived.
 fn shares(left: &[usize], count: usize) -> Vec<usize> {
     let total: usize = left.iter().sum();
     if total == 0 {

@@ -1,4 +1,4 @@
-//! `[admin]`: who may use the HTTP API, and whether the Admin UI is served.
+//! `[admin]`: the keys of the HTTP API, and whether the Admin UI is served.
 
 use std::path::{Path, PathBuf};
 
@@ -7,16 +7,16 @@ use super::{read_key_file, value::choice};
 /// `[admin]`
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Admin {
-    /// Keys of the HTTP API. Without one it answers on loopback only, and whoever asks there may do everything.
+    /// Keys of the HTTP API. Without any, the API is served on loopback only, with full access for every caller.
     pub keys: Vec<ApiKey>,
-    /// Whether the client port has the namespace of the Socket.IO Admin UI, for the holders of these keys.
+    /// Whether the client port serves the Socket.IO Admin UI namespace to holders of these keys.
     pub ui: bool,
 }
 
 /// One of `admin.keys`.
 #[derive(Clone, Debug, PartialEq)]
 pub struct ApiKey {
-    /// What its holders may do.
+    /// The role that the key grants.
     pub role: Role,
     /// The file with the key.
     pub key_file: PathBuf,
@@ -29,28 +29,28 @@ impl Default for ApiKey {
 }
 
 choice! {
-    /// What the holder of a key may do: each role includes those before it.
+    /// The permissions of an API key. Each role includes those before it.
     Role {
-        /// Look.
+        /// Allows queries.
         Read = "read",
-        /// Speak to clients.
+        /// Also allows publishing and emitting to clients.
         Publish = "publish",
-        /// Change who is where and what is kept, and operate the cluster.
+        /// Also allows changing room membership and history, and operating the cluster.
         Admin = "admin"
     }
 }
 
 impl Role {
-    /// Whether it includes another.
+    /// Whether this role includes `other`.
     pub fn includes(self, other: Role) -> bool {
         self as u8 >= other as u8
     }
 }
 
-/// Reads a key of the HTTP API, which travels as the text of an HTTP header.
+/// Reads a key of the HTTP API, which must be valid text for an HTTP header.
 ///
 /// # Errors
-/// A sentence that says why the file cannot serve; it holds nothing of the key.
+/// A message that names the file and the cause. It never contains the key.
 pub fn read_api_key(path: &Path) -> Result<Vec<u8>, String> {
     let key = read_key_file(path)?;
     let sendable = key.iter().all(u8::is_ascii_graphic);

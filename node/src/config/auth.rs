@@ -1,6 +1,7 @@
-//! `[auth]`: who is let in.
+//! `[auth]`: client authentication.
 //!
-//! Invariant: without tokens everybody is; with them nobody without one, unless it is written (`settle`).
+//! Invariant: without token keys, every client may connect. With them, a token is required unless `anonymous` is set
+//! explicitly.
 
 use std::{path::PathBuf, time::Duration};
 
@@ -12,24 +13,24 @@ const DAY: Duration = Duration::from_secs(24 * 3600);
 /// `[auth]`
 #[derive(Clone, Debug, PartialEq)]
 pub struct Auth {
-    /// Who shows no token may connect too.
+    /// Whether clients without a token may connect.
     pub anonymous: bool,
-    /// The cookie that a token may be in.
+    /// The cookie that may carry the token.
     pub cookie: Option<String>,
     /// The query parameter that may carry the token.
     pub query: Option<String>,
-    /// What tokens have to be like.
+    /// How tokens are verified.
     pub jwt: Jwt,
 }
 
-/// `auth.jwt`: what tokens have to be like.
+/// `auth.jwt`: how tokens are verified.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Jwt {
-    /// How they are signed.
+    /// The signature algorithm.
     pub algorithm: Algorithm,
     /// File with a secret or with public keys, depending on the algorithm.
     pub key_file: Option<PathBuf>,
-    /// A set of keys (RFC 7517, 5).
+    /// A JSON Web Key Set (RFC 7517, 5).
     pub jwks: Option<KeySet>,
     /// The accepted `aud`, or the first of several. [`Jwt::audiences`] returns all of them.
     pub audience: Option<String>,
@@ -37,18 +38,18 @@ pub struct Jwt {
     pub other_audiences: Vec<String>,
     /// The claim that holds the user's name.
     pub user_claim: String,
-    /// Their `iss`.
+    /// The required `iss` claim.
     pub issuer: Option<String>,
-    /// The longest time one may be good for.
+    /// The longest accepted token lifetime.
     pub max_lifetime: Duration,
 }
 
-/// Where a set of keys is.
+/// The location of a JSON Web Key Set.
 #[derive(Clone, Debug, PartialEq)]
 pub enum KeySet {
-    /// In a file.
+    /// A local file.
     File(PathBuf),
-    /// Published by whoever issues tokens.
+    /// A URL at which the token issuer publishes the set.
     Url(Url),
 }
 
@@ -82,7 +83,7 @@ impl Default for Auth {
 }
 
 impl Jwt {
-    /// Whether there is anything to check tokens with.
+    /// Whether keys for verifying tokens are configured.
     pub fn is_on(&self) -> bool {
         self.key_file.is_some() || self.jwks.is_some()
     }
@@ -142,7 +143,7 @@ choice! {
 }
 
 impl Algorithm {
-    /// Whether whoever can check a token can make one, too.
+    /// Whether the key that verifies tokens can also sign them.
     pub fn is_symmetric(self) -> bool {
         match self {
             Algorithm::Hs256 | Algorithm::Hs384 | Algorithm::Hs512 => true,

@@ -1,6 +1,7 @@
-//! `[backend]`: the application behind the gateway, asked and told over HTTP.
+//! `[backend]`: the application that receives hook calls and webhooks over HTTP.
 //!
-//! Invariants: without a URL nothing is asked and nothing is kept; words are those that metrics use too.
+//! Invariants: without a URL, nothing is sent or queued. Hook and webhook names are the same as the metric label
+//! values.
 
 use std::collections::BTreeSet;
 use std::path::PathBuf;
@@ -10,33 +11,33 @@ use super::Url;
 use super::value::{Raw, Setting};
 use crate::metrics::{Hook, Label, Webhook};
 
-/// `[backend]`: whom to ask about clients, and what.
+/// `[backend]`: the application's URL, and the hooks that it handles.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Backend {
-    /// Where hooks are posted to. Without it there are none.
+    /// The URL to which hook calls are posted. Without it, no hooks are called.
     pub url: Option<Url>,
     /// File with the secret that calls are signed with.
     pub secret_file: Option<PathBuf>,
-    /// PEM file with the authorities whose certificates the backend may have, if they are not those of the system.
+    /// PEM file with the certificate authorities to trust for the backend, instead of the system's.
     pub ca_file: Option<PathBuf>,
-    /// What it is asked about.
+    /// The hooks that are called.
     pub hooks: Words<Hook>,
-    /// Headers of a connection's first request that it is told when a client wants in.
+    /// Headers of a connection's first request that are passed to the `connect` hook.
     pub headers: Vec<String>,
-    /// How long an answer may take.
+    /// Timeout of a call.
     pub timeout: Duration,
-    /// Calls that may be under way at once.
+    /// Maximum number of calls in flight.
     pub concurrency: usize,
-    /// What it is told without being asked.
+    /// Event notifications for the application.
     pub webhooks: Webhooks,
 }
 
-/// `backend.webhooks`: what the application is told, and where.
+/// `backend.webhooks`: which events are sent to the application, and where.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Webhooks {
-    /// Where events are posted to. Without it nobody is told.
+    /// The URL to which events are posted. Without it, no webhooks are sent.
     pub url: Option<Url>,
-    /// Which ones.
+    /// The events to send.
     pub events: Words<Webhook>,
 }
 
@@ -55,7 +56,7 @@ impl Backend {
     }
 }
 
-/// Some words of a closed set, in its order.
+/// A set of enum values, in the order of their declaration.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Words<L>(Vec<L>);
 
@@ -66,12 +67,12 @@ impl<L> Default for Words<L> {
 }
 
 impl<L: Label + PartialEq> Words<L> {
-    /// Whether it is one of them.
+    /// Whether the set contains `word`.
     pub fn has(&self, word: L) -> bool {
         self.0.contains(&word)
     }
 
-    /// Whether there is none.
+    /// Whether the set is empty.
     pub fn is_empty(&self) -> bool {
         self.0.is_empty()
     }

@@ -1,6 +1,6 @@
-//! `[bridge.redis]`: the way to and from Redis for teams that have programs or old servers there (interface.md 2 and 4).
+//! `[bridge.redis]`: exchanges messages with existing Socket.IO servers and other programs through Redis.
 //!
-//! Invariants: without `url` there is no bridge, whatever else is written; an address never holds a password, a file does.
+//! Invariants: without `url` there is no bridge, whatever else is set. The URL never holds a password; a file does.
 
 use std::fmt;
 use std::path::PathBuf;
@@ -10,7 +10,7 @@ use url::{Host, Url};
 
 use super::value::{Raw, Setting, choice, list, quote, text};
 
-/// `[bridge]`: what this cluster exchanges with others besides its clients.
+/// `[bridge]`: message exchange with external systems.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Bridge {
     /// `[bridge.redis]`
@@ -20,19 +20,19 @@ pub struct Bridge {
 /// `[bridge.redis]`
 #[derive(Clone, Debug, PartialEq)]
 pub struct Redis {
-    /// Where Redis is. The bridge runs exactly when it is set.
+    /// The Redis server. The bridge runs only if this is set.
     pub url: Option<RedisUrl>,
     /// File with the password.
     pub password_file: Option<PathBuf>,
-    /// PEM file with the authorities that may vouch for a `rediss` address; `None` = those that the system trusts.
+    /// PEM file with the certificate authorities to trust for a `rediss` URL; `None` uses the system's.
     pub ca_file: Option<PathBuf>,
-    /// What the channels of Socket.IO servers begin with: their option `key`.
+    /// The channel prefix of the Socket.IO servers: their adapter's `key` option.
     pub prefix: String,
-    /// Which way messages go.
+    /// The direction in which messages are bridged.
     pub mode: BridgeMode,
-    /// Namespaces that are bridged; empty = all that exist.
+    /// Namespaces that are bridged; empty means all.
     pub namespaces: Vec<String>,
-    /// What those who write to Redis may do besides publishing.
+    /// The commands that Redis publishers may run, in addition to publishing.
     pub commands: Commands,
     /// Channels of plain JSON messages.
     pub channels: Vec<Channel>,
@@ -41,9 +41,9 @@ pub struct Redis {
 /// `[[bridge.redis.channels]]`: a channel of messages `{"channel", "event", "data"}`.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Channel {
-    /// Its name in Redis.
+    /// The channel's name in Redis.
     pub name: String,
-    /// The namespace whose rooms its messages name.
+    /// The namespace of the rooms that the messages name.
     pub namespace: String,
 }
 
@@ -69,24 +69,24 @@ impl Default for Redis {
 }
 
 choice! {
-    /// Which way messages go over a bridge.
+    /// The direction in which a bridge passes messages.
     BridgeMode {
         /// From Redis to clients.
         In = "in",
-        /// What clients publish, to Redis.
+        /// From clients to Redis.
         Out = "out",
-        /// Both: old servers and this cluster are one system.
+        /// Both directions, so that existing Socket.IO servers and this cluster act as one system.
         Both = "both"
     }
 }
 
 impl BridgeMode {
-    /// Whether something is taken from there.
+    /// Whether messages are imported from Redis.
     pub fn takes(self) -> bool {
         self != BridgeMode::Out
     }
 
-    /// Whether something is told there.
+    /// Whether messages are published to Redis.
     pub fn tells(self) -> bool {
         self != BridgeMode::In
     }
@@ -95,13 +95,13 @@ impl BridgeMode {
 /// `redis://[user@]host[:port]`, or `rediss://` with TLS.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RedisUrl {
-    /// TLS is spoken.
+    /// Whether the connection uses TLS.
     pub tls: bool,
-    /// Who signs in; `None` = the default user.
+    /// The Redis user; `None` for the default user.
     pub user: Option<String>,
-    /// Name or address.
+    /// Host name or IP address.
     pub host: String,
-    /// 6379 unless it is said.
+    /// The port; 6379 by default.
     pub port: u16,
 }
 
@@ -159,7 +159,7 @@ impl Setting for RedisUrl {
     }
 }
 
-/// What is done for those who write to Redis, of what Socket.IO servers ask each other.
+/// The commands of the Socket.IO Redis adapter that the bridge executes.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Commands {
     /// `socketsJoin`

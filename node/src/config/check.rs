@@ -1,7 +1,7 @@
-//! Rules that need more than one key, and bounds of single ones.
+//! Validation: the bounds of single keys, and rules across keys.
 //!
-//! Invariants: no rule changes a value; a rule that refuses says what to set; what is refused as unsafe can always be
-//! had by saying so explicitly.
+//! Invariants: no rule changes a value. A refusal states what to set. A setting that is refused as unsafe can be
+//! enabled explicitly.
 
 mod auth;
 mod backend;
@@ -23,13 +23,14 @@ use crate::{config::ADMIN_UI_NAMESPACE, util::tls_pair::Pair};
 
 const MAKE_A_KEY: &str = "make one: head -c 32 /dev/urandom | base64";
 const HOUR: Duration = Duration::from_secs(3600);
-/// What a stop may take beyond its delay, window and handover: last connections, requests, store, leave.
+/// Time that a shutdown needs beyond its delay, window and handover: to close the last connections, finish requests,
+/// flush the store and leave the cluster.
 const STOP_MARGIN: Duration = Duration::from_secs(30);
 const HISTORY_TTL_MIN: Duration = Duration::from_secs(1);
 const HISTORY_TTL_MAX: Duration = Duration::from_secs(30 * 24 * 3600);
 const HISTORY_SIZE_MAX: usize = 100_000;
 
-/// Appends every rule that `config` breaks, and what it had better not do.
+/// Appends an error for every rule that `config` breaks, and any warnings.
 pub(super) fn check(config: &Config, origins: &BTreeMap<String, Origin>, problems: &mut Vec<Problem>) {
     let mut checker = Checker { config, origins, problems };
     checker.times();
@@ -59,7 +60,7 @@ impl Checker<'_> {
         self.problems.push(if hint.is_empty() { problem } else { problem.hint(hint) });
     }
 
-    /// The path of `key` in the row `at`, or of the row where the key is missing.
+    /// The path of `key` in the row `at`, or the path of the row itself if the key is not set.
     fn nearest(&self, at: &str, key: &str) -> String {
         let path = format!("{at}.{key}");
         if self.origins.contains_key(&path) { path } else { at.to_owned() }
@@ -179,8 +180,8 @@ impl Checker<'_> {
     fn listeners(&mut self) {
         let server = &self.config.server;
         if server.proxy_protocol && server.trusted_proxies.0.is_empty() {
-            let message =
-                "\"server.proxy_protocol\" = true needs \"server.trusted_proxies\": nobody else may name clients";
+            let message = "\"server.proxy_protocol\" = true needs \"server.trusted_proxies\": only those may send the \
+                 header";
             self.refuse(Code::Conflict, "server.proxy_protocol", message, "name the networks of your balancers");
         }
         let (a, b) = (server.listen, server.admin_listen);
@@ -217,7 +218,7 @@ impl Checker<'_> {
         if let Some(file) = &cluster.key_file {
             self.key_file("cluster.key_file", file);
         } else if !cluster.seeds.is_empty() {
-            let message = "\"cluster.seeds\" needs \"cluster.key_file\": nodes know each other by it";
+            let message = "\"cluster.seeds\" needs \"cluster.key_file\": nodes authenticate each other with it";
             self.refuse(
                 Code::Cluster,
                 "cluster.seeds",
@@ -265,7 +266,7 @@ impl Checker<'_> {
         }
     }
 
-    /// A file with a secret: what is in it, and who can read it.
+    /// Checks the content and the permissions of a key file.
     fn key_file(&mut self, path: &str, file: &Path) {
         if let Err(reason) = read_key_file(file) {
             self.refuse(Code::Cluster, path, format!("\"{path}\": {reason}"), MAKE_A_KEY);

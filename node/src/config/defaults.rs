@@ -1,6 +1,6 @@
-//! Defaults, and those of them that depend on what else was said.
+//! Default values, including those that depend on other keys.
 //!
-//! Invariants: a value with an origin is never touched here; the defaults of a node without a file serve loopback only.
+//! Invariants: an explicitly set value is never changed here. Without a file, the defaults listen on loopback only.
 
 use std::collections::BTreeMap;
 use std::net::{Ipv4Addr, SocketAddr};
@@ -18,7 +18,7 @@ fn loopback(port: u16) -> SocketAddr {
     SocketAddr::from((Ipv4Addr::LOCALHOST, port))
 }
 
-/// The configuration of a node that was told nothing. Ports: interface.md 1–3; limits: reliability.md 4.4.
+/// The configuration with every key at its default.
 pub(super) fn defaults(facts: &Facts) -> Config {
     Config {
         development: false,
@@ -77,7 +77,7 @@ pub(super) fn defaults(facts: &Facts) -> Config {
     }
 }
 
-/// Fills in what depends on other values.
+/// Sets the defaults that depend on other values.
 pub(super) fn settle(config: &mut Config, origins: &BTreeMap<String, Origin>, has_file: bool) {
     let unset = |path: &str| !origins.contains_key(path);
     config.limits.follow_max_payload(config.socketio.max_payload, origins);
@@ -86,7 +86,7 @@ pub(super) fn settle(config: &mut Config, origins: &BTreeMap<String, Origin>, ha
         if unset("server.demo") {
             config.server.demo = config.socketio.serve_client;
         }
-        // A browser sends a cookie along whichever page asks.
+        // A browser sends cookies with requests from any page, so cookie authentication must not allow every origin.
         if unset("server.allowed_origins") && config.auth.cookie.is_none() {
             config.server.allowed_origins = Origins::any();
         }
@@ -106,6 +106,6 @@ pub(super) fn settle(config: &mut Config, origins: &BTreeMap<String, Origin>, ha
 /// The number at the end of a StatefulSet name: `starling-2` is 2.
 pub(super) fn ordinal_of(name: &str) -> Option<u16> {
     let (_, digits) = name.rsplit_once('-')?;
-    // `parse` alone would take "+2".
+    // `parse` alone would accept "+2".
     digits.bytes().all(|byte| byte.is_ascii_digit()).then(|| digits.parse().ok())?
 }

@@ -1,13 +1,15 @@
-//! The tables of keys: each key with its path, its meaning, and how to set and show it.
+//! The tables of configuration keys: each key's path, description, setter and getter.
 //!
-//! To add a key: a field in the tree (`config.rs`) with its default (`settle.rs`), and one line in [`KEYS`]. Its bounds, if
-//! it has any, are one line in `check.rs`; then `starling config init > node/starling.toml`. Parsing, `config show`, the
-//! example and the environment variable follow from the line.
+//! To add a key, add a field to [`Config`] with its default, and one line to [`KEYS`]. Add its bounds, if any, to the
+//! checks. Then run `starling config init > node/starling.toml`. Parsing, `config show`, the example file and the
+//! environment variable derive from that line.
 //!
-//! Invariants: sorted by section in the order of the example file; paths are unique; a field of `Config` without a line
-//! here cannot be configured, and a line without a field does not compile. A table that repeats (`[[namespace]]`) is a key
-//! whose rows have keys of their own; it is written in the file only and ends its table. Secrets are never values, only
-//! paths of files, so nothing that is shown can hold one.
+//! Invariants:
+//! - Keys are sorted by section, in the order of the example file. Paths are unique.
+//! - A field of `Config` without a line here cannot be configured, and a line without a field does not compile.
+//! - A repeated table (`[[namespace]]`) is a key whose rows have their own keys. It can be set only in the file, and
+//!   comes last in its table.
+//! - Keys hold the paths of secret files, never secrets, so printing a configuration cannot reveal one.
 
 mod notes;
 
@@ -23,15 +25,15 @@ use super::value::Setting;
 pub struct Key<T: 'static = Config> {
     /// Dotted path, for example `store.history.size`.
     pub path: &'static str,
-    /// What it means, for the example file and `config env`; lines are parted by `\n`.
+    /// The description for the example file and `config env`. Lines are separated by `\n`.
     pub doc: &'static str,
-    /// A repeated table, not a value.
+    /// Whether the key is a repeated table instead of a value.
     pub repeats: bool,
     pub(super) set: fn(&mut T, &Entry, &mut Notes),
     pub(super) show: fn(&T) -> Shown,
 }
 
-/// What a key holds, as text.
+/// The value of a key, rendered as text.
 #[derive(Clone, Debug)]
 pub(super) enum Shown {
     /// A TOML literal; two quotes for an optional value that is not set.
@@ -40,7 +42,7 @@ pub(super) enum Shown {
     Rows(Vec<Vec<Line>>),
 }
 
-/// A key and what it holds.
+/// A key with its rendered value.
 #[derive(Clone, Debug)]
 pub(super) struct Line {
     pub(super) path: &'static str,
@@ -50,7 +52,7 @@ pub(super) struct Line {
 
 /// A row of a repeated table.
 pub(super) trait Row: Default + 'static {
-    /// The keys of a row; a repeated one is the last.
+    /// The keys of a row. A repeated table comes last.
     const KEYS: &'static [Key<Self>];
 }
 
@@ -77,7 +79,7 @@ impl<T> Key<T> {
     }
 }
 
-/// Everything that `target` holds.
+/// Renders every key of `target`.
 pub(super) fn lines<T>(keys: &'static [Key<T>], target: &T) -> Vec<Line> {
     keys.iter().map(|key| Line { path: key.path, doc: key.doc, shown: (key.show)(target) }).collect()
 }
@@ -96,7 +98,7 @@ pub(super) fn is_section<T>(keys: &[Key<T>], path: &str) -> bool {
     keys.iter().any(|key| key.path.strip_prefix(path).is_some_and(|rest| rest.starts_with('.')))
 }
 
-/// What other programs call some of our keys. These names are suggested, not accepted.
+/// Names that other programs use for some keys. They are suggested in errors, but not accepted.
 pub(super) const OTHER_NAMES: [(&str, &str); 5] = [
     ("log.level", "log.filter"),
     ("server.host", "server.listen"),
@@ -105,7 +107,7 @@ pub(super) const OTHER_NAMES: [(&str, &str); 5] = [
     ("socketio.maxhttpbuffersize", "socketio.max_payload"),
 ];
 
-/// A path that an unknown one was probably meant to be, as short as it is clear.
+/// Suggests the key that an unknown path probably means, in its shortest unambiguous form.
 pub(super) fn suggestion<T>(keys: &[Key<T>], unknown: &str) -> Option<String> {
     let unknown = unknown.to_lowercase().replace('-', "_");
     let renamed =
@@ -120,7 +122,7 @@ pub(super) fn suggestion<T>(keys: &[Key<T>], unknown: &str) -> Option<String> {
     nearest(name, neighbours).or_else(elsewhere).map(str::to_owned)
 }
 
-/// Which of the candidates was probably meant by `name`.
+/// The candidate that is most similar to `name`, if any is similar enough.
 pub(crate) fn nearest<'a>(name: &str, candidates: impl Iterator<Item = &'a str>) -> Option<&'a str> {
     let scored = candidates.map(|candidate| (strsim::jaro_winkler(name, candidate), candidate));
     let (score, nearest) = scored.max_by(|(a, _), (b, _)| a.total_cmp(b))?;
@@ -172,161 +174,208 @@ macro_rules! keys {
 keys! {
     /// Every key of this version.
     pub KEYS: Config {
-        server.listen: "Address of the client port. A non-loopback address demands an explicit [auth].";
-        server.admin_listen: "Address of the admin port: probes, metrics, HTTP API. Beyond loopback the API answers only with a key\n(admin.keys).";
-        server.demo: "Demo chat page on `/`. True only without a configuration file, on loopback.";
+        server.listen: "Address of the client port. A non-loopback address requires an explicit [auth].";
+        server.admin_listen: "Address of the admin port: probes, metrics and the HTTP API. On a non-loopback address the API requires \
+             a key\n(admin.keys).";
+        server.demo: "Serve the demo chat page at `/`. Default: true only without a configuration file, on loopback.";
         server.health_path: "Path on the client port that responds like /readyz, such as \"/healthz\", for platforms that probe only that port.";
         server.allowed_origins: "Origins of other sites and apps that may connect: \"https://chat.example.com\", \"https://*.example.com\",\n\"capacitor://localhost\", or \"*\" for all. Pages of the same host and clients without Origin may always connect.";
-        server.trusted_proxies: "Networks of proxies whose X-Forwarded-For, -Proto and -Host are believed, as \"10.0.0.0/8\".\nOf everybody else they are ignored: the client is who connects.";
-        server.proxy_protocol: "Connections from `trusted_proxies` begin with a PROXY protocol header (version 1 or 2) that names the client: what\nbalancers send that only pass bytes on. Of everybody else such a header is refused.";
+        server.trusted_proxies: "Networks of proxies whose X-Forwarded-For, -Proto and -Host headers are trusted, such as \
+             \"10.0.0.0/8\".\nThese headers are ignored from all other addresses.";
+        server.proxy_protocol: "Connections from `trusted_proxies` begin with a PROXY protocol header (version 1 or 2) with the \
+             client's address,\nas layer 4 load balancers send it. The header is refused from all other addresses.";
         server.shards: "Threads that serve clients, 1-64. Default: one per core.";
-        server.tls.cert: "PEM file with the certificate chain of the client port, which then speaks TLS only.\nA changed file is taken over within seconds; open connections stay.";
+        server.tls.cert: "PEM file with the certificate chain of the client port, which then accepts only TLS.\nA changed file is \
+             reloaded within seconds; open connections are not affected.";
         server.tls.key: "PEM file with the private key of the certificate.";
 
-        admin.ui: "Serve the Socket.IO Admin UI on the client port, in the namespace \"/admin\", to those who sign in with a key of admin.keys.";
+        admin.ui: "Serve the Socket.IO Admin UI on the client port, in the namespace \"/admin\". Sign in with a key of \
+             admin.keys.";
 
         socketio.path: "Path of the Socket.IO endpoint; begins with a slash. It is served with and without the last slash.";
         socketio.ping_interval: "Time between a pong and the next ping.";
-        socketio.ping_timeout: "How long a pong may take before the connection counts as dead.";
-        socketio.upgrade_timeout: "How long a WebSocket may probe before the upgrade is given up.";
-        socketio.connect_timeout: "How long a connection may live without joining a namespace.";
-        socketio.max_payload: "Largest message, all attachments counted.";
+        socketio.ping_timeout: "How long to wait for a pong before the connection is closed.";
+        socketio.upgrade_timeout: "How long a WebSocket upgrade may take before it is abandoned.";
+        socketio.connect_timeout: "How long a connection may stay open without joining a namespace.";
+        socketio.max_payload: "Largest message, including all attachments.";
         socketio.transports: "Transports that are offered: \"polling\", \"websocket\" or both.";
-        socketio.allow_eio3: "Serve clients of Socket.IO 1 and 2 (Engine.IO v3) too, JSONP polling among them.";
+        socketio.allow_eio3: "Also serve Socket.IO 1 and 2 clients (Engine.IO v3), including JSONP polling.";
         socketio.builtin_prefix: "Prefix of the built-in events join, leave, publish and history.";
         socketio.serve_client: "Serve the stock client bundle below `path`.";
 
         cluster.node: "Name of this node, unique in the cluster. Default: the host name.";
         cluster.ordinal: "Number of this node, unique in the cluster. Default: a trailing `-N` of the name.";
-        cluster.mesh_listen: "UDP address for the other nodes.";
-        cluster.advertise: "Address that the other nodes are told to use, when it differs from `mesh_listen`.";
-        cluster.seeds: "Nodes to join, as HOST:PORT. Names are resolved again and again.";
-        cluster.key_file: "File with the secret that all nodes of the cluster share, at least 32 bytes. Without it the node stays alone. A file beside it that ends in `.previous` holds a key that is accepted too.";
-        cluster.presence_ghost: "How long members of a node that cannot be reached stay present: a cut that heals sooner is seen by nobody.";
-        cluster.minority: "What a node does with publishes to rooms that the larger side of a cut may go on with: \"serve\" takes them, and both sides are\none history afterwards; \"read_only\" refuses them with `no_quorum`. The same on all nodes.";
+        cluster.mesh_listen: "UDP address for traffic between nodes.";
+        cluster.advertise: "Address at which other nodes reach this node, if it differs from `mesh_listen`.";
+        cluster.seeds: "Nodes to join, as HOST:PORT. Host names are resolved again periodically.";
+        cluster.key_file: "File with the key that all nodes share, at least 32 bytes. Without it the node runs alone.\nA file with \
+             the same name plus `.previous` holds a second accepted key, for rotation.";
+        cluster.presence_ghost: "How long the room members of an unreachable node stay listed. A shorter partition does not affect \
+             presence.";
+        cluster.minority: "How the minority side of a partition handles publishes: \"serve\" accepts them, and the histories are \
+             merged\nafterwards; \"read_only\" refuses them with `no_quorum`. Use the same value on all nodes.";
 
-        store.kind: "Where recent history lives: \"sled\" (on disk) or \"memory\" (gone at restart).";
+        store.kind: "Where recent history is stored: \"sled\" (on disk) or \"memory\" (lost on restart).";
         store.dir: "Directory of the embedded store.";
-        store.max_bytes: "What the store's files may take (most of it holds history); the oldest history goes first. In memory at most a quarter of\n`limits.memory_bytes`.";
-        store.history.size: "Newest messages kept per room.";
-        store.history.ttl: "Oldest age kept.";
+        store.max_bytes: "Maximum size of the store's files, most of which is history. The oldest history is evicted first.\nA \
+             store in memory is limited to a quarter of `limits.memory_bytes`.";
+        store.history.size: "Maximum number of messages retained per room.";
+        store.history.ttl: "Maximum age of retained messages.";
 
-        auth.anonymous: "Everybody may connect, without a token too. Default: true exactly while no tokens are configured.\nA public address demands that one or the other is written.";
-        auth.cookie: "Name of a cookie that a client's token may be in. It may always be in `auth: {token}` and in the header `Authorization: Bearer`.";
+        auth.anonymous: "Allow clients without a token. Default: true unless auth.jwt is configured.\nA public address requires \
+             setting either this key or auth.jwt.";
+        auth.cookie: "Name of a cookie that may carry the token. `auth: {token}` and `Authorization: Bearer` are always \
+             accepted.";
         auth.query: "Name of a query parameter that may carry the token, such as \"token\". Proxies often write URLs to their logs.";
-        auth.jwt.algorithm: "How tokens (JWT) are signed, whatever they say themselves: \"HS256\", \"HS384\", \"HS512\", \"RS256\", \"ES256\" or \"EdDSA\".";
-        auth.jwt.key_file: "File with the secret (HS…, at least 32 bytes) or the public keys (PEM) that tokens are checked with. A file beside it\nthat ends in `.previous` holds keys that are accepted too. Changed files are taken over within seconds.";
-        auth.jwt.jwks: "A set of keys (JWKS) instead: a file, or the URL at which whoever issues the tokens publishes it. A token that\nnames its key (`kid`) is checked with that one only.";
+        auth.jwt.algorithm: "Signature algorithm of tokens (JWT), regardless of their header: \"HS256\", \"HS384\", \"HS512\", \
+             \"RS256\", \"ES256\"\nor \"EdDSA\".";
+        auth.jwt.key_file: "File with the secret (HS…, at least 32 bytes) or the public keys (PEM) that verify tokens. A file with \
+             the same\nname plus `.previous` holds further accepted keys. Changed files are reloaded within seconds.";
+        auth.jwt.jwks: "A JSON Web Key Set instead of key_file: a file, or the issuer's URL. A token that names its key \
+             (`kid`)\nis verified with that key only.";
         auth.jwt.audience via Audiences: "The audience (`aud`) that tokens must name, or a list of which they must name one. If unset, a token with `aud` is refused.";
-        auth.jwt.issuer: "Who must have issued them (`iss`).";
+        auth.jwt.issuer: "The issuer (`iss`) that tokens must name.";
         auth.jwt.user_claim: "The claim that holds the user's name.";
-        auth.jwt.max_lifetime: "A token may be good for at most so long. What is revoked is remembered for as long.";
+        auth.jwt.max_lifetime: "Longest accepted token lifetime. Revocations are retained for the same time.";
 
-        backend.url: "Where the application behind the gateway is asked, by POST: \"https://app.example.com/hooks\". It must reply with a 2xx status.";
-        backend.secret_file: "File with the secret that calls are signed with, at least 32 bytes. A file beside it that ends in `.previous` holds one that\nthey are signed with too, while it is being changed.";
-        backend.ca_file: "PEM file with the authorities whose certificates the application may show. Default: the system's, or the built-in Mozilla list if it has none.";
-        backend.hooks: "What it is asked about: \"connect\", \"join\", \"publish\", \"event\" (all that are not built in), \"refresh\". Where it does not answer,\nnobody may.";
-        backend.headers: "Headers of a connection's first request that it is told when a client connects, such as \"cookie\".";
-        backend.timeout: "How long an answer may take.";
-        backend.concurrency: "Calls that may be under way at once; others wait within their time.";
-        backend.webhooks.url: "Where the application is told what has happened, by POST, signed like hooks; it must answer 2xx.";
-        backend.webhooks.events: "Of what: \"socket.connected\", \"socket.disconnected\", \"room.occupied\", \"room.vacated\", \"member.joined\", \"member.left\",\n\"message.published\".";
+        backend.url: "URL to which hook calls are posted, such as \"https://app.example.com/hooks\". It must reply with a 2xx \
+             status.";
+        backend.secret_file: "File with the secret that signs calls, at least 32 bytes. During a rotation, calls are also signed with \
+             the\nsecret in a file with the same name plus `.previous`.";
+        backend.ca_file: "PEM file with the certificate authorities to trust for the backend.\nDefault: the system's, or the \
+             built-in Mozilla list if the system has none.";
+        backend.hooks: "Hooks to call: \"connect\", \"join\", \"publish\", \"event\" (every event that is not built in), \
+             \"refresh\".\nIf the backend does not reply, the action is refused.";
+        backend.headers: "Headers of a connection's first request that are passed to the connect hook, such as \"cookie\".";
+        backend.timeout: "Timeout of a call to the backend.";
+        backend.concurrency: "Maximum calls in flight. Further calls wait, within their timeout.";
+        backend.webhooks.url: "URL to which webhook events are posted, signed like hook calls. It must reply with a 2xx status.";
+        backend.webhooks.events: "Events to send: \"socket.connected\", \"socket.disconnected\", \"room.occupied\", \"room.vacated\", \
+             \"member.joined\",\n\"member.left\", \"message.published\".";
 
-        limits.connections: "Open connections of this node.";
-        limits.per_ip: "Sessions of one client address (IPv6: of one /64), and as many sockets beyond those that its sessions need. 0: no limit, which is\nthe default without a configuration file. Behind a proxy set server.trusted_proxies, or all clients are one address.";
-        limits.per_ip_rate: "Sessions that one client address may open a second, five seconds' worth at once. Requests of an open session do not count.\n0 as above.";
-        limits.failed_auth_per_minute: "Failed sign-ins a minute from one address before it is refused for a minute. One credential counts five times at most.\n0 as above.";
-        limits.messages_per_second: "Messages a second of one connection, two seconds' worth at once. More are delayed; a backlog of thirty seconds' worth closes\nthe connection. 0 as above.";
-        limits.bytes_per_second: "Their bytes; more are delayed. Unless it is set, it is at least socketio.max_payload. \"0B\" as above.";
-        limits.joins_per_second: "Rooms a second that one connection may join after a burst of rooms_per_socket; more joins are delayed. 0 as above.";
-        limits.rooms_per_socket: "Rooms one socket may be in.";
-        limits.namespaces: "Namespaces one connection may join.";
+        limits.connections: "Maximum open connections on this node.";
+        limits.per_ip: "Maximum sessions per client address (IPv6: per /64), and as many sockets beyond those that its sessions \
+             need.\n0 means no limit, the default without a configuration file. Behind a proxy, set \
+             server.trusted_proxies,\nor all clients share one address.";
+        limits.per_ip_rate: "New sessions per second per client address, with a burst of five seconds' worth. Requests of an open \
+             session\ndo not count. 0 means no limit.";
+        limits.failed_auth_per_minute: "Failed authentications per minute from one address before it is blocked for a minute. One credential \
+             counts\nat most five times. 0 means no limit.";
+        limits.messages_per_second: "Messages per second per connection, with a burst of two seconds' worth. Further messages are delayed, \
+             and a backlog\nof thirty seconds' worth closes the connection. 0 means no limit.";
+        limits.bytes_per_second: "Message bytes per second per connection; further messages are delayed. The default is at \
+             least\nsocketio.max_payload. \"0B\" means no limit.";
+        limits.joins_per_second: "Room joins per second per connection, after a burst of rooms_per_socket. Further joins are delayed.\n0 \
+             means no limit.";
+        limits.rooms_per_socket: "Maximum rooms per socket.";
+        limits.namespaces: "Maximum namespaces per connection.";
         limits.name_bytes: "Longest room, event or namespace name in bytes.";
-        limits.attachments: "Attachments of one message.";
-        limits.json_depth: "Nested arrays and objects in one message.";
-        limits.packets_per_poll: "Messages in one polling body. Stock clients split bodies by bytes only, so that a low number closes busy ones.";
-        limits.connect_bytes: "What a connection may send before it joined a namespace.";
-        limits.fragments: "WebSocket frames that one message may come in, and one more for every 4 KiB.";
+        limits.attachments: "Maximum binary attachments per message.";
+        limits.json_depth: "Maximum nesting depth of arrays and objects in a message.";
+        limits.packets_per_poll: "Maximum packets in one polling request. Stock clients split requests by size only, so a low \
+             value\ndisconnects busy clients.";
+        limits.connect_bytes: "Maximum bytes that a connection may send before it has joined a namespace.";
+        limits.fragments: "Maximum WebSocket frames per message, plus one for every 4 KiB.";
         limits.assembly_timeout: "How long an incomplete message, or one whose attachments are missing, may make no progress.";
-        limits.queue_bytes: "Bytes that may wait for one connection; beyond them it has to catch up, or is closed as a slow consumer.";
-        limits.lag_timeout: "How long a connection may take nothing of what waits for it before it is closed as a slow consumer.";
-        limits.headers: "Lines of one block of HTTP request headers.";
-        limits.header_bytes: "Largest block of HTTP request headers.";
-        limits.header_timeout: "How long a block of HTTP request headers may take.";
+        limits.queue_bytes: "Bytes that may be queued for one connection. Beyond this it must catch up, or is closed as a slow \
+             consumer.";
+        limits.lag_timeout: "How long a connection may read none of its queued data before it is closed as a slow consumer.";
+        limits.headers: "Maximum number of headers in an HTTP request.";
+        limits.header_bytes: "Maximum size of the headers of an HTTP request.";
+        limits.header_timeout: "Timeout for receiving the headers of an HTTP request.";
         limits.body_timeout: "How long the body of a request may pause.";
         limits.keep_alive: "How long an idle HTTP connection from one of server.trusted_proxies stays open. Keep it above the proxy's own idle timeout.";
         limits.tls_timeout: "How long a TLS handshake may take.";
-        limits.memory_bytes: "Memory of the process from which on it refuses and gives up, in this order: newcomers, idle polling sessions, slow consumers,\nvolatile messages, messages. Default: four fifths of what the control group allows, if it says. \"0B\": no limit.";
+        limits.memory_bytes: "Memory limit for load shedding. Near it the node sheds, in this order: new connections, idle polling \
+             sessions,\nslow consumers, volatile messages, all publishes. Default: 80 % of the cgroup limit, if any. \
+             \"0B\" means no limit.";
 
-        bridge.redis.url: "Where Redis is, as \"redis://10.0.0.5:6379\", or \"rediss://\" with TLS; a user's name stands in front of an @.\nWithout it there is no bridge: nothing else needs Redis.";
+        bridge.redis.url: "URL of the Redis server, such as \"redis://10.0.0.5:6379\", or \"rediss://\" for TLS; a user name goes \
+             before an @.\nWithout it there is no bridge. Nothing else needs Redis.";
         bridge.redis.password_file: "File with the password.";
-        bridge.redis.ca_file: "PEM file with the authorities that may vouch for a \"rediss\" address. Default: the system's, or the built-in Mozilla list if it has none.";
-        bridge.redis.prefix: "What the channels of Socket.IO servers and emitters begin with: their option `key`.";
-        bridge.redis.mode: "\"in\": what is written there reaches clients here. \"out\": what clients publish here is written there. \"both\": old servers\nwith the Redis adapter and this cluster are one system.";
+        bridge.redis.ca_file: "PEM file with the certificate authorities to trust for a \"rediss\" URL.\nDefault: the system's, or the \
+             built-in Mozilla list if the system has none.";
+        bridge.redis.prefix: "Channel prefix of the Socket.IO servers and emitters: their `key` option.";
+        bridge.redis.mode: "\"in\": messages from Redis reach clients here. \"out\": messages from clients are published to \
+             Redis.\n\"both\": servers with the Redis adapter and this cluster act as one system.";
         bridge.redis.namespaces: "Namespaces that are bridged. Empty: all that exist.";
-        bridge.redis.commands: "What those who write to Redis may do with clients besides speaking to them: \"join\", \"leave\", \"disconnect\".";
+        bridge.redis.commands: "Commands that Redis publishers may run on clients, in addition to emitting: \"join\", \"leave\", \
+             \"disconnect\".";
 
-        drain.delay: "Time between readiness off and the first client that is refused or sent away: for balancers that look now and then.";
-        drain.window: "Time over which open connections are closed at a stop, evenly. One second without a configuration file.";
+        drain.delay: "Time between failing the readiness probe and refusing or disconnecting the first client, so that load \
+             balancers\ncan notice.";
+        drain.window: "Time over which connections are closed during a graceful shutdown. One second without a configuration \
+             file.";
         drain.handover: "How long the handover of slots may make no progress before the node stops waiting for it.";
-        drain.grace: "How long the supervisor waits before it kills a stopping node; it must cover a whole stop. The handover may continue until\nshortly before this time, and the node then exits with an error. \"0s\": not known.";
+        drain.grace: "How long the supervisor waits before it kills a stopping node; it must cover the whole shutdown. The \
+             handover may\ncontinue until shortly before this time, and the node then exits with an error. \"0s\" \
+             means unknown.";
 
-        log.format: "Lines for people (\"text\") or for machines (\"json\"), on standard error.";
+        log.format: "Format of the log on standard error: \"text\" or \"json\".";
         log.filter: "Level, or directives such as \"info,mesh=debug\".";
 
-    [[admin.keys as "admin.keys"]]: "A key of the HTTP API; repeat it for more, and for a new key beside the old one. Without any, the API answers on loopback\nonly, where nobody needs one.";
-    [[bridge.redis.channels as "bridge.redis.channels"]]: "A channel of plain messages `{\"channel\", \"event\", \"data\"}`: the room `channel` gets the event with `data`.\nRepeat it for more.";
-    [[namespaces as "namespace"]]: "A namespace that clients may use; repeat it for more. Outside development, which is no file and a loopback address, only\nthose written here exist, and only what they allow is allowed. Whom: \"nobody\", \"anonymous\" (everybody), \"authenticated\",\n\"member\" (of the room).";
+    [[admin.keys as "admin.keys"]]: "A key of the HTTP API. Repeat the table for more keys, or to rotate one. Without any, the API is served\non \
+         loopback only and needs no key.";
+    [[bridge.redis.channels as "bridge.redis.channels"]]: "A Redis channel of plain messages `{\"channel\", \"event\", \"data\"}`: the room `channel` receives `event` \
+         with `data`.\nRepeat the table for more channels.";
+    [[namespaces as "namespace"]]: "A namespace that clients may use. Repeat the table for more. Except in development mode (no file, loopback \
+         address),\nonly the listed namespaces exist, and they allow only what is set here. Access levels: \
+         \"nobody\",\n\"anonymous\" (every client), \"authenticated\", \"member\" (of the room).";
     }
 }
 
 keys! {
     /// Every key of a `[[bridge.redis.channels]]`.
     CHANNEL_KEYS: Channel {
-        name: "Its name in Redis.";
-        namespace: "The namespace whose rooms its messages name.";
+        name: "Name of the channel in Redis.";
+        namespace: "Namespace of the rooms that the messages name.";
     }
 }
 
 keys! {
     /// Every key of an `[[admin.keys]]`.
     API_KEY_KEYS: ApiKey {
-        role: "What its holders may do: \"read\" (look), \"publish\" (that, and speak to clients), \"admin\" (everything).";
-        key_file: "File with the key: one line of at least 32 characters. A changed file is taken over within seconds.";
+        role: "Permissions of the key: \"read\" (queries), \"publish\" (also publish and emit), \"admin\" (everything).";
+        key_file: "File with the key: one line of at least 32 characters. A changed file is reloaded within seconds.";
     }
 }
 
 keys! {
     /// Every key of a `[[namespace]]`.
     NAMESPACE_KEYS: Namespace {
-        name: "Name; begins with a slash. Clients that ask for none get \"/\". `*` stands for any text, as in \"/tenant-*\".";
+        name: "Name, beginning with a slash. \"/\" is the default namespace of clients. `*` matches any text, as in \
+             \"/tenant-*\".";
         max_names: "For a name with `*`: how many matching namespaces may have clients on one node at a time.";
-        class: "\"ordered\": one order per room, with history. \"ephemeral\": sent to whoever is there, kept nowhere.";
-        presence: "Members can be listed, and announced to each other.";
-        history.size: "Newest messages kept per room. Default: what [store] says.";
-        history.ttl: "Oldest age kept. Default: what [store] says.";
+        class: "\"ordered\": one order per room, with history. \"ephemeral\": delivered to current members and not \
+             stored.";
+        presence: "Enable presence: members can be listed and are announced to each other.";
+        history.size: "Maximum number of messages retained per room. Default: store.history.size.";
+        history.ttl: "Maximum age of retained messages. Default: store.history.ttl.";
         allow_join: "Who may join rooms.";
         allow_publish: "Who may publish to a room.";
         allow_history: "Who may read the history of a room.";
         allow_presence: "Who may list the members of a room.";
         allow_broadcast: "Who may publish to the whole namespace.";
-        relay: "What happens to an event that nobody handles: \"off\", or \"sender_rooms\": it goes to the rooms of its sender.";
-        recovery: "Clients can come back to their sessions, with id, rooms and what they missed: false, true (those that connect with\n`auth: {recovery: true}`), or \"always\".";
-        recovery_window: "How long after its connection ended a client can. What its rooms say is kept for at least that long.";
+        relay: "How to relay an event that has no handler: \"off\", or \"sender_rooms\" to send it to the sender's \
+             rooms.";
+        recovery: "Connection state recovery, which restores a client's id, rooms and missed events: false, true (for \
+             clients\nthat connect with `auth: {recovery: true}`), or \"always\".";
+        recovery_window: "How long after a disconnect a session can be recovered. Messages are retained for at least this long.";
 
-        [[rooms as "rooms"]]: "What differs for some rooms of the namespace above; repeat it for more. What is left out is as the namespace says.";
+        [[rooms as "rooms"]]: "Overrides for some rooms of the namespace above. Repeat the table for more. Omitted keys inherit from \
+             the namespace.";
     }
 }
 
 keys! {
     /// Every key of a `[[namespace.rooms]]`.
     ROOM_KEYS: RoomRule {
-        pattern: "Names of rooms: `*` is any text, `{user}` the name of the user who asks.";
+        pattern: "Pattern of room names: `*` matches any text, and `{user}` the name of the requesting user.";
         allow_join: "Who may join these rooms.";
-        allow_publish: "Who may publish to them.";
-        allow_history: "Who may read their history.";
-        allow_presence: "Who may list their members.";
-        history.size: "Newest messages kept in each.";
-        history.ttl: "Oldest age kept.";
+        allow_publish: "Who may publish to these rooms.";
+        allow_history: "Who may read the history of these rooms.";
+        allow_presence: "Who may list the members of these rooms.";
+        history.size: "Maximum number of messages retained in each of these rooms.";
+        history.ttl: "Maximum age of retained messages.";
     }
 }

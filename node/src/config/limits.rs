@@ -1,58 +1,60 @@
-//! `[limits]`: what one client, or all of them, can take (`reliability.md` 4.4).
+//! `[limits]`: resource limits per client and per node.
 //!
-//! Invariants: every limit that may be switched off is off at 0; the defaults are for the public, development lifts what
-//! would surprise somebody who tries out.
+//! Invariants: every limit that can be disabled is disabled by 0. The defaults suit a public deployment; development
+//! mode lifts those that would get in the way of experiments.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
 use super::{Origin, Size};
 
-/// `[limits]`: bounds on what one client, or all of them, can take.
+/// `[limits]`: resource limits per client and per node.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Limits {
-    /// Open connections of this node.
+    /// Maximum open connections on this node.
     pub connections: usize,
-    /// Sessions of one client address (IPv6: of one /64), and as many sockets beyond those its sessions need; 0 is no limit.
+    /// Maximum sessions per client address (IPv6: per /64), and as many sockets beyond those that its sessions need; 0
+    /// is no limit.
     pub per_ip: usize,
-    /// Sessions that one client address may open a second, five seconds' worth at once; 0 is no limit.
+    /// New sessions per second per client address, with a burst of five seconds' worth; 0 is no limit.
     pub per_ip_rate: usize,
-    /// Times a minute that clients of one address may be refused by who they say they are (`Handler::admit`), before all of
-    /// them are for a minute; 0 is no limit.
+    /// Failed authentications (`Handler::admit`) per minute from one address before it is blocked for a minute; 0 is no
+    /// limit.
     pub failed_auth_per_minute: usize,
-    /// Messages a second of one connection, two seconds' worth at once; more are delayed. 0 is no limit.
+    /// Messages per second per connection, with a burst of two seconds' worth. Further messages are delayed; 0 is no
+    /// limit.
     pub messages_per_second: usize,
-    /// Their bytes; 0 is no limit.
+    /// Message bytes per second per connection; 0 is no limit.
     pub bytes_per_second: Size,
-    /// Rooms a second that one connection may join, after a burst of `rooms_per_socket`; 0 is no limit.
+    /// Room joins per second per connection, after a burst of `rooms_per_socket`; 0 is no limit.
     pub joins_per_second: usize,
-    /// Rooms one socket may be in.
+    /// Maximum rooms per socket.
     pub rooms_per_socket: usize,
-    /// Namespaces one connection may join.
+    /// Maximum namespaces per connection.
     pub namespaces: usize,
     /// Longest room, event or namespace name in bytes.
     pub name_bytes: usize,
-    /// Attachments of one message.
+    /// Maximum binary attachments per message.
     pub attachments: usize,
-    /// Nested arrays and objects in one message.
+    /// Maximum nesting depth of arrays and objects in a message.
     pub json_depth: usize,
-    /// Messages in one polling body.
+    /// Maximum packets in one polling request.
     pub packets_per_poll: usize,
-    /// What a connection may send before it joined a namespace.
+    /// Maximum bytes that a connection may send before it has joined a namespace.
     pub connect_bytes: Size,
-    /// WebSocket frames that one message may come in.
+    /// Maximum WebSocket frames per message.
     pub fragments: usize,
-    /// How long the next attachment of a message, or the rest of it, may take.
+    /// How long to wait for the next attachment or the rest of an incomplete message.
     pub assembly_timeout: Duration,
-    /// Bytes that may wait for one connection; beyond them it has to catch up, or is closed as a slow consumer.
+    /// Bytes that may be queued for one connection. Beyond this it must catch up, or is closed as a slow consumer.
     pub queue_bytes: Size,
-    /// How long a connection may take nothing of what waits for it.
+    /// How long a connection may read none of its queued data.
     pub lag_timeout: Duration,
-    /// Lines of one block of HTTP request headers.
+    /// Maximum number of headers in an HTTP request.
     pub headers: usize,
-    /// Largest block of HTTP request headers.
+    /// Maximum size of the headers of an HTTP request.
     pub header_bytes: Size,
-    /// How long a block of headers may take.
+    /// Timeout for receiving the headers of an HTTP request.
     pub header_timeout: Duration,
     /// How long the body of a request may pause.
     pub body_timeout: Duration,
@@ -60,7 +62,7 @@ pub struct Limits {
     pub keep_alive: Duration,
     /// How long a TLS handshake may take.
     pub tls_timeout: Duration,
-    /// Memory of the process, from which on it takes less; `None` is four fifths of what the system allows it, if it says.
+    /// The memory limit for load shedding. `None` means 80 % of the cgroup limit, if there is one.
     pub memory_bytes: Option<Size>,
 }
 
@@ -97,14 +99,15 @@ impl Limits {
         }
     }
 
-    /// Unless it is set, `bytes_per_second` allows one message of the largest size a second.
+    /// Unless it is set, `bytes_per_second` allows at least one message of the largest size per second.
     pub(super) fn follow_max_payload(&mut self, max_payload: Size, origins: &BTreeMap<String, Origin>) {
         if !origins.contains_key("limits.bytes_per_second") {
             self.bytes_per_second = Size(self.bytes_per_second.0.max(max_payload.0));
         }
     }
 
-    /// Who tries out comes from one address, and as fast as a script can.
+    /// Disables the per-client rate limits that are not set explicitly. In development, fast scripts connect from one
+    /// address.
     pub(super) fn lift(&mut self, origins: &BTreeMap<String, Origin>) {
         let unset = |name: &str| !origins.contains_key(&format!("limits.{name}"));
         let counts = [

@@ -1,14 +1,14 @@
 //! `[[namespace]]`: what clients may do, by namespace and by room.
 //!
-//! Invariants: these values are what was written, checked but not weighed; which rule decides is `policy`'s business. A
-//! namespace that is not written does not exist outside development, and what it does not allow is refused.
+//! Invariants: these types hold the validated values as configured. `Policy` decides which rule applies. Outside
+//! development mode only configured namespaces exist, and any action that they do not allow is refused.
 
 use std::time::Duration;
 
 use super::value::{Setting, choice, quote, word};
 use super::{History, Raw};
 
-/// How long a client may be away by default.
+/// The default time after a disconnect in which a session can be recovered.
 pub(crate) const RECOVERY_WINDOW: Duration = Duration::from_secs(120);
 
 /// How many namespaces that match one pattern may be in use on a node by default.
@@ -17,7 +17,7 @@ pub(super) const MAX_NAMES: usize = 10_000;
 /// One `[[namespace]]`.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Namespace {
-    /// Its name; begins with `/`, unique. With `*`, which stands for any text, it is a pattern for many namespaces.
+    /// The unique name, beginning with `/`. With `*`, which matches any text, it is a pattern for many namespaces.
     pub name: String,
     /// For a pattern: how many matching namespaces may have sockets on one node at a time.
     pub max_names: usize,
@@ -25,7 +25,7 @@ pub struct Namespace {
     pub class: Class,
     /// Whether members can be listed and announced.
     pub presence: bool,
-    /// What its rooms keep, where that differs from `[store]`.
+    /// History retention of its rooms, overriding `[store]`.
     pub history: HistoryRule,
     /// Who may join rooms; never [`Who::Member`].
     pub allow_join: Who,
@@ -37,24 +37,24 @@ pub struct Namespace {
     pub allow_presence: Who,
     /// Who may publish to the whole namespace; never [`Who::Member`].
     pub allow_broadcast: Who,
-    /// What happens to an event that nobody handles.
+    /// How events that have no handler are relayed.
     pub relay: Relay,
-    /// Whether clients can come back to their sessions.
+    /// Which clients get connection state recovery.
     pub recovery: Recovery,
-    /// How long after its connection ended a client can.
+    /// How long after a disconnect a session can be recovered.
     pub recovery_window: Duration,
-    /// Rules for some of its rooms.
+    /// Overrides for some of the namespace's rooms.
     pub rooms: Vec<RoomRule>,
 }
 
 impl Namespace {
-    /// Whether its name is a pattern.
+    /// Whether the name is a pattern.
     pub fn is_pattern(&self) -> bool {
         self.name.contains('*')
     }
 
-    /// Whether a name could match both entries. Only the text before the first `*` and after the last is compared, so the
-    /// result can be a false yes, but never a false no.
+    /// Whether a name could match both entries. Only the text before the first `*` and after the last is compared, so
+    /// false positives are possible but false negatives are not.
     pub(super) fn may_overlap(&self, other: &Namespace) -> bool {
         let ((head, tail), (other_head, other_tail)) = (self.ends(), other.ends());
         let covers = |entry: &Namespace, fits: bool| entry.is_pattern() && fits;
@@ -88,47 +88,49 @@ impl Default for Namespace {
     }
 }
 
-/// One `[[namespace.rooms]]`: what differs for the rooms that a pattern names. What is absent is not this rule's matter.
+/// One `[[namespace.rooms]]`: overrides for the rooms that match a pattern. Unset fields are left to less specific
+/// rules.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct RoomRule {
-    /// Names of rooms; `*` stands for any text, `{user}` for the name of the user who asks. Unique in its namespace.
+    /// A pattern of room names, unique in its namespace. `*` matches any text, and `{user}` the name of the requesting
+    /// user.
     pub pattern: String,
-    /// As [`Namespace::allow_join`].
+    /// Overrides [`Namespace::allow_join`].
     pub allow_join: Option<Who>,
-    /// As [`Namespace::allow_publish`].
+    /// Overrides [`Namespace::allow_publish`].
     pub allow_publish: Option<Who>,
-    /// As [`Namespace::allow_history`].
+    /// Overrides [`Namespace::allow_history`].
     pub allow_history: Option<Who>,
-    /// As [`Namespace::allow_presence`].
+    /// Overrides [`Namespace::allow_presence`].
     pub allow_presence: Option<Who>,
-    /// What these rooms keep, where that differs from their namespace.
+    /// History retention of these rooms, overriding the namespace's.
     pub history: HistoryRule,
 }
 
-/// What rooms keep, as far as it was said.
+/// Optional overrides of history retention.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct HistoryRule {
-    /// Newest messages kept per room.
+    /// Maximum number of messages retained per room.
     pub size: Option<usize>,
-    /// Oldest age kept.
+    /// Maximum age of a retained message.
     pub ttl: Option<Duration>,
 }
 
 impl HistoryRule {
-    /// What is kept where `wider` says what this rule leaves open.
+    /// The effective retention, with unset fields taken from `wider`.
     pub fn within(&self, wider: &History) -> History {
         History { size: self.size.unwrap_or(wider.size), ttl: self.ttl.unwrap_or(wider.ttl) }
     }
 }
 
 choice! {
-    /// Whom something is allowed to.
+    /// An access level: the clients that may perform an action.
     Who {
-        /// Nobody, unless a program or a token says otherwise.
+        /// No client, unless the handler or a token allows it.
         Nobody = "nobody",
-        /// Everybody who is connected.
+        /// Every connected client.
         Anonymous = "anonymous",
-        /// Everybody whose name is known.
+        /// Every client with a user name.
         Authenticated = "authenticated",
         /// Members of the room.
         Member = "member"
@@ -136,33 +138,33 @@ choice! {
 }
 
 choice! {
-    /// What the messages of a namespace are.
+    /// The delivery class of a namespace's messages.
     Class {
-        /// One order per room, history, repeats recognised.
+        /// One order per room, with history and deduplication.
         Ordered = "ordered",
-        /// Sent to whoever is there, kept nowhere.
+        /// Delivered to the current members and not stored.
         Ephemeral = "ephemeral"
     }
 }
 
 choice! {
-    /// What happens to an event that nobody handles.
+    /// How an event that has no handler is relayed.
     Relay {
-        /// It is answered `unhandled_event`.
+        /// The event is refused with `unhandled_event`.
         Off = "off",
-        /// It goes to the rooms of its sender.
+        /// The event is published to the sender's rooms.
         SenderRooms = "sender_rooms"
     }
 }
 
-/// Which clients can come back to their sessions.
+/// Which clients get connection state recovery.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Recovery {
-    /// None.
+    /// No client.
     Off,
-    /// Those that ask for it when they connect.
+    /// Clients that request it when they connect.
     Asked,
-    /// All.
+    /// All clients.
     Always,
 }
 

@@ -13,7 +13,7 @@ use super::{ADMIN_UI_NAMESPACE, Config, Namespace, pattern::Pattern};
 #[derive(Debug)]
 pub(crate) struct Namespaces<T> {
     exact: HashMap<String, T>,
-    /// The most specific first.
+    /// The pattern entries, most specific first.
     patterns: Vec<(Pattern, T)>,
     name_bytes_max: usize,
     has_admin_ui: bool,

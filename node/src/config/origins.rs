@@ -14,19 +14,19 @@ const EXPECTED: &str = "needs a list of origins such as [\"https://chat.example.
 /// Origins whose pages may connect.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Origins {
-    /// Every origin may connect.
+    /// Whether every origin may connect.
     pub any: bool,
-    /// These may, written as browsers send them. A host that begins with `*.` stands for all its subdomains.
+    /// The allowed origins, in the form that browsers send. A host that begins with `*.` matches all its subdomains.
     pub exact: BTreeSet<String>,
 }
 
 impl Origins {
-    /// Every origin.
+    /// Allows every origin.
     pub fn any() -> Origins {
         Origins { any: true, exact: BTreeSet::new() }
     }
 
-    /// Whether it is one of them.
+    /// Whether `origin` is allowed.
     pub fn contains(&self, origin: &str) -> bool {
         self.any || self.exact.contains(origin) || canonical_origin(origin).is_some_and(|origin| self.lists(&origin))
     }
@@ -42,7 +42,7 @@ impl Origins {
     }
 }
 
-/// An origin as a browser sends it; `None` if the text is no origin.
+/// Normalizes an origin to the form that browsers send; `None` if the text is not an origin.
 pub(crate) fn canonical_origin(text: &str) -> Option<String> {
     parse(text).ok()
 }

@@ -1,7 +1,7 @@
-//! Names of rooms as rules write them: text, `*` for any text, `{user}` for the name of the user who asks.
+//! Room name patterns: literal text, `*` for any text, and `{user}` for the name of the requesting user.
 //!
-//! Invariants: a user's name is compared byte by byte and never read; matching takes at most the pattern's length times
-//! the name's, and allocates nothing.
+//! Invariants: a user name is compared byte by byte and never interpreted. Matching takes at most pattern length times
+//! name length steps, and does not allocate.
 
 use std::cmp::Reverse;
 
@@ -10,9 +10,9 @@ const USER: &str = "{user}";
 /// A compiled pattern.
 #[derive(Debug)]
 pub(crate) struct Pattern {
-    /// The runs between its stars.
+    /// The segments between the `*` wildcards.
     runs: Vec<Vec<Piece>>,
-    /// The texts between its stars and placeholders.
+    /// The literal texts between wildcards and placeholders.
     texts: Vec<String>,
 }
 
@@ -22,18 +22,18 @@ enum Piece {
     User,
 }
 
-/// How a pattern and a room are related.
+/// The result of matching a room against a pattern.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Fit {
-    /// The pattern does not speak of the room.
+    /// The room does not match the pattern.
     No,
-    /// It does, and where it says `{user}` stands whoever asks.
+    /// The room matches, with the requesting user in place of each `{user}`.
     Yes,
-    /// It does, and there stands somebody else.
+    /// The room has the pattern's shape, but names a different user.
     NamesAnother,
 }
 
-/// How specific a pattern is: bytes of text, placeholders, stars (fewer are more).
+/// The specificity of a pattern: most literal bytes first, then most placeholders, then fewest wildcards.
 pub(crate) type Rank = (usize, usize, Reverse<usize>);
 
 impl Pattern {
@@ -44,7 +44,7 @@ impl Pattern {
         }
     }
 
-    /// The one room of this name, whatever it holds.
+    /// A pattern that matches only this name, even if it contains `*` or `{user}`.
     pub(crate) fn literal(room: &str) -> Pattern {
         Pattern { runs: vec![vec![Piece::Text(room.to_owned())]], texts: vec![room.to_owned()] }
     }
@@ -55,7 +55,7 @@ impl Pattern {
         (text, wild - stars, Reverse(stars))
     }
 
-    /// How a room fits that `user` asks for.
+    /// Matches a room for the requesting `user`.
     pub(crate) fn fit(&self, room: &str, user: Option<&str>) -> Fit {
         if !self.speaks_of(room) {
             return Fit::No;
@@ -66,7 +66,7 @@ impl Pattern {
         Fit::NamesAnother
     }
 
-    /// Whether the room has its shape: any text may stand where it says `{user}`.
+    /// Whether the room matches when `{user}` is treated as `*`.
     pub(crate) fn speaks_of(&self, room: &str) -> bool {
         let Some((first, more)) = self.texts.split_first() else { return false };
         let Some(mut rest) = room.strip_prefix(first.as_str()) else { return false };
@@ -78,7 +78,7 @@ impl Pattern {
         rest.ends_with(last.as_str())
     }
 
-    /// Whether the room fits with this user in place of every `{user}`.
+    /// Whether the room matches with this user in place of every `{user}`.
     fn names(&self, room: &str, user: &str) -> bool {
         let (room, user) = (room.as_bytes(), user.as_bytes());
         let Some((first, more)) = self.runs.split_first() else { return false };
@@ -113,7 +113,7 @@ fn pieces(run: &str) -> Vec<Piece> {
     pieces
 }
 
-/// What is left of `room` behind `run`, if it begins with it.
+/// Strips `run` from the start of `room`; `None` if the room does not begin with it.
 fn strip<'a>(room: &'a [u8], run: &[Piece], user: &[u8]) -> Option<&'a [u8]> {
     run.iter().try_fold(room, |rest, piece| rest.strip_prefix(piece.bytes(user)))
 }
@@ -157,7 +157,7 @@ mod tests {
         assert_eq!(
             Pattern::new("in:{user}").fit("in:", None),
             Fit::NamesAnother,
-            "nobody has no name, not an empty one"
+            "an anonymous client has no name, not an empty one"
         );
     }
 
@@ -176,7 +176,7 @@ mod tests {
         assert!(ranks.is_sorted_by(|a, b| a > b), "{ranks:?}");
     }
 
-    /// What a pattern means, written in the slowest way.
+    /// A naive reference implementation of pattern matching.
     fn meant(pattern: &[char], room: &[char], user: &[char]) -> bool {
         if pattern.starts_with(&['{', 'u', 's', 'e', 'r', '}']) {
             return room.starts_with(user) && meant(&pattern[6..], &room[user.len()..], user);

@@ -1,15 +1,15 @@
-//! What keeps this machine from running the node that the configuration describes, looked at before anything else starts.
+//! Startup checks that this machine can run the configured node. They run before anything else starts.
 //!
-//! Invariants: every refusal says what to change; what was not written in the configuration is no reason to refuse.
+//! Invariants: every error states what to change. A default value is never a reason to refuse to start.
 
 use std::{collections::BTreeMap, fs};
 
 use crate::config::{Config, Origin, StoreKind};
 
-/// The file in a data directory that says whose it is.
+/// The file that records which node owns a data directory.
 const OWNER_FILE: &str = "node";
 
-/// Why a node does not start here, and what to do about it.
+/// A reason why the node cannot start, and its remedy.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{found}: {to_do}")]
 pub(crate) struct Obstacle {
@@ -17,12 +17,12 @@ pub(crate) struct Obstacle {
     pub(crate) to_do: String,
 }
 
-/// Raises the limit of open files as far as it goes: every connection is one.
+/// Raises the open file limit to its maximum, because every connection needs a file descriptor.
 ///
 /// # Errors
-/// As many connections as somebody wrote down can never be open.
+/// `limits.connections` is set explicitly and exceeds the open file limit.
 pub(crate) fn descriptors(config: &Config, origins: &BTreeMap<String, Origin>) -> Result<(), Obstacle> {
-    // Where it cannot be raised it is what it is.
+    // If the limit cannot be raised, use the current one.
     let limit = rlimit::increase_nofile_limit(u64::MAX).or_else(|_| rlimit::Resource::NOFILE.get_soft());
     judge(limit.unwrap_or(u64::MAX), config.limits.connections as u64, origins.contains_key("limits.connections"))
 }
@@ -40,20 +40,22 @@ fn judge(limit: u64, connections: u64, written: bool) -> Result<(), Obstacle> {
     })
 }
 
-/// Whether the data directory is this node's, or nobody's yet.
+/// Checks that the data directory belongs to this node or is unclaimed.
 ///
 /// # Errors
-/// It is another node's: with its past this one would be believed where it should not, and not where it should.
+/// The directory belongs to another node. Starting with that node's state would mislead peers about which data this
+/// node holds.
 pub(crate) fn volume(config: &Config) -> Result<(), Obstacle> {
     let (dir, ordinal, node) = (&config.store.dir, config.cluster.ordinal, &config.cluster.node);
     let file = dir.join(OWNER_FILE);
-    // What cannot be read is the store's trouble, which says so.
+    // Read errors are ignored here, because the store reports disk problems.
     let text = if has_volume(config) { fs::read_to_string(&file).unwrap_or_default() } else { String::new() };
     match text.trim_end().split_once(' ') {
         Some((owner, name)) if owner.parse().is_ok_and(|owner: u16| owner != ordinal) => Err(Obstacle {
             found: format!("{} belongs to node {owner} ({name}), and this is node {ordinal} ({node})", dir.display()),
             to_do: format!(
-                "give each node a volume of its own in store.dir; if this one got another number for good, delete {}",
+                "give each node a volume of its own in store.dir; if this node's ordinal has changed \
+                 permanently, delete {}",
                 file.display()
             ),
         }),
@@ -61,7 +63,8 @@ pub(crate) fn volume(config: &Config) -> Result<(), Obstacle> {
     }
 }
 
-/// Writes down whose the data directory is. A disk that does not take it is the store's trouble, which says so.
+/// Records this node as the owner of the data directory. Write errors are ignored, because the store reports disk
+/// problems.
 pub(crate) fn claim_volume(config: &Config) {
     if has_volume(config) {
         let own = format!("{} {}\n", config.cluster.ordinal, config.cluster.node);
@@ -69,7 +72,7 @@ pub(crate) fn claim_volume(config: &Config) {
     }
 }
 
-/// A node alone has nobody to be taken for.
+/// Only clustered nodes with a disk store need the data directory's owner check.
 fn has_volume(config: &Config) -> bool {
     config.is_clustered() && config.store.kind == StoreKind::Sled
 }

@@ -1,15 +1,16 @@
-//! What can be wrong with a configuration, said in one line.
+//! Configuration errors and warnings, each printed as one line.
 //!
-//! Invariants: a warning is what a node can start with, an error is what it cannot; a code never changes its meaning; the text of a problem holds no line break, whatever the input held.
+//! Invariants: a node starts despite warnings, but not with errors. A code never changes its meaning. A printed problem
+//! has no line break, whatever the input.
 
 use std::fmt;
 
-/// Where a value was written.
+/// Where a value was set.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Origin {
     /// The configuration file; line and column count from 1.
     File {
-        /// Name as the operator gave it.
+        /// The file name as the operator gave it.
         name: String,
         /// Line of the key.
         line: usize,
@@ -23,7 +24,7 @@ pub enum Origin {
 }
 
 impl Origin {
-    /// Line and column in the file; what is not in a file comes before it.
+    /// The line and column in the file. Other origins sort first, as `(0, 0)`.
     pub(super) fn place(&self) -> (usize, usize) {
         match self {
             Origin::File { line, column, .. } => (*line, *column),
@@ -49,25 +50,25 @@ pub enum Code {
     Unreadable,
     /// The file is not TOML.
     Syntax,
-    /// A value has the wrong type or cannot be understood.
+    /// A value has the wrong type or cannot be parsed.
     Value,
     /// A value is outside its bounds.
     Range,
     /// No such key in this version.
     UnknownKey,
-    /// The configuration would serve the public without anybody having said so.
+    /// The configuration would expose the node to the public without an explicit opt-in.
     Unsafe,
-    /// Two settings exclude or demand each other.
+    /// Two settings conflict, or one requires another.
     Conflict,
-    /// The cluster cannot work like this.
+    /// The cluster settings are unusable.
     Cluster,
-    /// The certificate cannot serve.
+    /// The TLS certificate or its key is unusable.
     Tls,
-    /// A key cannot serve.
+    /// A key file is unusable.
     Key,
-    /// A secret lies open on this machine: a warning.
+    /// Warning: a secret file is readable by every user of this machine.
     Readable,
-    /// A file or a variable looks like configuration but is not read: a warning.
+    /// Warning: a file or a variable looks like configuration but is not read.
     Ignored,
 }
 
@@ -90,7 +91,7 @@ impl Code {
         }
     }
 
-    /// Whether a node can start with it, although it should not.
+    /// Whether this is a warning, which does not prevent the node from starting.
     pub fn is_warning(self) -> bool {
         matches!(self, Code::Readable | Code::Ignored)
     }
@@ -100,16 +101,16 @@ impl Code {
     }
 }
 
-/// One thing that is wrong. `Display` is the line to print.
+/// One configuration error or warning. `Display` gives the line to print.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub struct Problem {
-    /// Its kind.
+    /// The kind of problem.
     pub code: Code,
-    /// What is wrong.
+    /// The description of the problem.
     pub message: String,
-    /// Where it was written; absent when nothing was.
+    /// Where the value was set; `None` if it was not set.
     pub origin: Option<Origin>,
-    /// What to do about it.
+    /// A suggested fix.
     pub hint: Option<String>,
 }
 
@@ -123,7 +124,7 @@ impl Problem {
         self
     }
 
-    /// The problem as JSON: `{severity, code, message, at, hint}`; what is absent is null.
+    /// The problem as JSON: `{severity, code, message, at, hint}`. Absent fields are null.
     pub fn to_json(&self) -> serde_json::Value {
         let Problem { code, message, origin, hint } = self;
         let at = origin.as_ref().map(ToString::to_string);
@@ -147,7 +148,7 @@ impl fmt::Display for Problem {
         if let Some(hint) = &self.hint {
             line += &format!(" ({hint})");
         }
-        // Names and values come from outside; a line break in one would forge a second problem.
+        // Names and values are external input. A line break in one would forge a second problem.
         for c in line.chars() {
             if c.is_control() { write!(f, "{}", c.escape_default())? } else { write!(f, "{c}")? }
         }

@@ -1,10 +1,10 @@
-//! What a new configuration changes of a node that runs, and what it cannot.
+//! Configuration reload: which keys a running node applies, and which need a restart.
 //!
-//! To let a key be changed while a node runs: take it from `found` in [`renew`], and read it from `Settings` wherever it is
-//! used. Everything else stays as it was at the start, and [`changes`] between the two says what waits for the next one.
+//! To make a key reloadable, take it from `found` in [`renew`], and read it from `Settings` wherever it is used. All
+//! other keys keep their startup values, and [`changes`] lists those that wait for a restart.
 //!
-//! Invariants: what results is checked as a whole, like any configuration; a namespace keeps its class and whether its
-//! clients can come back, and is there until the next start, since sockets that are in it rely on that.
+//! Invariants: the merged configuration is validated as a whole. A namespace keeps its class and recovery mode, and is
+//! not removed before a restart, because its sockets rely on them.
 
 use std::collections::BTreeMap;
 
@@ -13,10 +13,10 @@ use super::{
     key::{Line, Shown, lines},
 };
 
-/// `running` with whatever `found` says about keys that can change.
+/// Returns `running` with the reloadable keys taken from `found`.
 ///
 /// # Errors
-/// What is wrong with the two of them together; a restart would take `found` whole.
+/// The problems of the merged configuration. A restart would apply all of `found`.
 pub(crate) fn renew(running: &Config, found: &Loaded) -> Result<Config, Vec<Problem>> {
     let new = found.config.clone();
     let (socketio, jwt) = (running.socketio.clone(), running.auth.jwt.clone());
@@ -73,7 +73,7 @@ fn takeovers(running: &[Namespace], renewed: &[Namespace]) -> Vec<Problem> {
     added.filter_map(conflict).collect()
 }
 
-/// What differs, in words for a log: `limits.per_ip = 5`, or `namespace["/chat"] is new`. No value is a secret (`key`).
+/// Lists the differences for the log, such as `limits.per_ip = 5` or `namespace["/chat"] is new`. No value is a secret.
 pub(crate) fn changes(before: &Config, after: &Config) -> Vec<String> {
     let flat = |config| {
         let mut values = BTreeMap::new();
@@ -86,13 +86,13 @@ pub(crate) fn changes(before: &Config, after: &Config) -> Vec<String> {
     let changed = after.iter().filter_map(|(path, value)| match (before.get(path), value) {
         (Some(old), Some(new)) if old.as_ref() != Some(new) => Some(format!("{path} = {new}")),
         (None, None) => Some(format!("{path} is new")),
-        // Unchanged, or part of a row that is new.
+        // Unchanged, or part of a new row.
         (Some(_) | None, _) => None,
     });
     changed.chain(removed).collect()
 }
 
-/// Notes the value of a line, or `None` for each row below it and then what the row holds.
+/// Flattens a key into `values`. Each row of a repeated table adds a `None` entry for itself, plus its keys.
 fn note(values: &mut BTreeMap<String, Option<String>>, above: &str, line: &Line) {
     let path = format!("{above}{}", line.path);
     match &line.shown {
@@ -124,7 +124,7 @@ mod tests {
         loaded.unwrap_or_else(|problems| panic!("{problems:?}"))
     }
 
-    /// What is taken over of the second text, and what waits.
+    /// Returns the changes that a reload applies, and those that need a restart.
     fn renewed(before: &str, after: &str) -> (Vec<String>, Vec<String>) {
         let (before, after) = (loaded(before).config, loaded(after));
         let now = renew(&before, &after).unwrap_or_else(|problems| panic!("{problems:?}"));

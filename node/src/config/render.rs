@@ -1,7 +1,7 @@
-//! Configurations as text: what is in force, the example file, the environment variables.
+//! Renders configuration as text: the effective configuration, the example file and the environment variables.
 //!
-//! Invariants: all three are made from the tables of keys, in their order; what `show` prints is a valid file with the same
-//! meaning; secrets cannot appear, since no key holds one (see `key`).
+//! Invariants: all three derive from the key tables, in table order. The output of `show` is a valid file with the same
+//! meaning. No secret can appear, because keys hold only the paths of secret files.
 
 use std::collections::BTreeMap;
 
@@ -11,7 +11,7 @@ use super::defaults::defaults;
 use super::key::{Line, Shown, lines};
 use super::{Admin, ApiKey, Channel, Config, Facts, KEYS, Loaded, Namespace, Origin, Role, RoomRule};
 
-/// The configuration in force as TOML; with `origin`, each line says where its value came from.
+/// The effective configuration as TOML. With `origin`, each line has a comment with the value's source.
 pub fn show(loaded: &Loaded, origin: bool) -> String {
     let pieces = pieces(lines(KEYS, &loaded.config));
     let width = pieces.iter().map(|piece| piece.text.chars().count()).max().unwrap_or(0);
@@ -23,7 +23,7 @@ pub fn show(loaded: &Loaded, origin: bool) -> String {
     })
 }
 
-/// The configuration in force as JSON: an object from path to `{value, origin}`, sizes and durations as texts.
+/// The effective configuration as a JSON object from path to `{value, origin}`. Sizes and durations are strings.
 pub fn show_json(loaded: &Loaded) -> Value {
     let pieces = pieces(lines(KEYS, &loaded.config)).into_iter().filter(|piece| piece.kind == Kind::Value);
     let entry = |piece: Piece| {
@@ -33,11 +33,11 @@ pub fn show_json(loaded: &Loaded) -> Value {
     Value::Object(pieces.map(entry).collect())
 }
 
-/// The example file: every key with its meaning and its default, commented out but for what a file cannot do without.
+/// The example file: every key with its description and default. All but the required lines are commented out.
 pub fn example() -> String {
-    let header = "# Starling, every key with its default. Remove the leading # of a line to change it.\n\
-                  # Environment variables (STARLING_SECTION__KEY) win over this file, flags win over both.\n\
-                  # Durations and sizes are texts with a unit: \"25s\", \"64KiB\". An unknown key is an error.\n\n";
+    let header = "# Starling configuration: every key with its default. Remove the leading # of a line to change it.\n# \
+         Environment variables (STARLING_SECTION__KEY) override this file, and flags override both.\n# Durations and \
+         sizes are strings with a unit: \"25s\", \"64KiB\". An unknown key is an error.\n\n";
     let rule = RoomRule { pattern: "user:{user}:*".to_owned(), ..RoomRule::default() };
     let namespace = Namespace { name: "/".to_owned(), rooms: vec![rule], ..Namespace::default() };
     let key = ApiKey { role: Role::Publish, key_file: "/run/secrets/starling-backend.key".into() };
@@ -51,7 +51,7 @@ pub fn example() -> String {
     format!("{header}{body}")
 }
 
-/// Every environment variable that is configuration, with its meaning and its default.
+/// Every configuration environment variable, with its description and default.
 pub fn environment() -> String {
     let row = |variable: Variable| {
         let doc: String = variable.doc.lines().map(|line| format!("# {line}\n")).collect();
@@ -60,7 +60,7 @@ pub fn environment() -> String {
     variables().map(row).collect::<Vec<_>>().join("\n")
 }
 
-/// Every environment variable that is configuration, as JSON: a list of `{variable, key, default, meaning}`.
+/// Every configuration environment variable, as a JSON list of `{variable, key, default, meaning}`.
 pub fn environment_json() -> Value {
     let row = |variable: Variable| {
         let Variable { name, path, doc, literal } = variable;
@@ -84,12 +84,12 @@ fn variables() -> impl Iterator<Item = Variable> {
     })
 }
 
-/// Defaults of a machine that stands for all.
+/// The defaults for an example host, so that the output does not depend on this machine.
 fn typical() -> Config {
     defaults(&Facts { host_name: "starling-0".to_owned(), cores: 2 })
 }
 
-/// A TOML literal as the environment writes it: no quotes, lists parted by commas.
+/// Converts a TOML literal to environment syntax: no quotes, and lists separated by commas.
 fn word(literal: &str) -> String {
     literal.trim_matches(['[', ']']).replace('"', "").replace(", ", ",")
 }
@@ -103,10 +103,10 @@ fn origin_of(origins: &BTreeMap<String, Origin>, path: &str) -> String {
     origins.get(path).map_or_else(|| "default".to_owned(), ToString::to_string)
 }
 
-/// One line of a file.
+/// One line of a rendered TOML file.
 struct Piece {
     kind: Kind,
-    /// With rows counted, as in `Loaded::origins`.
+    /// The key path with row indexes, as in `Loaded::origins`.
     path: String,
     doc: &'static str,
     literal: String,
@@ -138,7 +138,7 @@ fn pieces(lines: Vec<Line>) -> Vec<Piece> {
     out
 }
 
-/// Appends a line that stands at `path`; `table` is what a repeated table is called in a file.
+/// Appends the output lines for the key at `path`. `table` is the header to use if the key is a repeated table.
 fn push(out: &mut Vec<Piece>, path: String, name: &str, table: &str, line: &Line) {
     match &line.shown {
         Shown::Value(literal) => {
@@ -158,7 +158,7 @@ fn push(out: &mut Vec<Piece>, path: String, name: &str, table: &str, line: &Line
     }
 }
 
-/// Puts an empty line before every table but the first.
+/// Joins the lines, with an empty line before every table except the first.
 fn layout(pieces: &[Piece], print: impl Fn(&Piece) -> String) -> String {
     let mut out = String::new();
     for piece in pieces {

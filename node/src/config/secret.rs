@@ -1,6 +1,6 @@
-//! Files that hold secrets: what is read from them, and who else could.
+//! Reads secret files and checks their permissions.
 //!
-//! Invariants: what a file holds is in no message; a key is judged before it is used, never after.
+//! Invariants: a file's content never appears in a message. A key is validated before it is used.
 
 use std::collections::BTreeSet;
 use std::fs::{self, File};
@@ -13,16 +13,16 @@ use crate::util::key_file::without_bom;
 /// Shortest key in bytes, after white space around it was removed.
 pub const KEY_BYTES_MIN: usize = 32;
 
-/// Fewer different bytes than any random key of that length has in hexadecimal, base64 or raw.
+/// Minimum number of distinct bytes in a key. A random key has more, whether it is hexadecimal, base64 or raw.
 const DIFFERENT_BYTES_MIN: usize = 8;
 
-/// A key is a secret, not a document: whatever is longer is the wrong file.
+/// Maximum size of a key file. A longer file is the wrong file.
 const KEY_FILE_BYTES_MAX: u64 = 64 * 1024;
 
 /// Reads a key file: its raw bytes, without a byte order mark and surrounding white space.
 ///
 /// # Errors
-/// A sentence that says why the file cannot serve as a key; nothing was changed.
+/// A message that names the file and why it is not a usable key.
 pub fn read_key_file(path: &Path) -> Result<Vec<u8>, String> {
     let key = read_trimmed(path)?;
     judge_key(&key).map_err(|why| format!("{} {why}", path.display()))?;
@@ -40,10 +40,10 @@ fn read_trimmed(path: &Path) -> Result<Vec<u8>, String> {
     Ok(without_bom(&bytes).map_err(|why| format!("{} {why}", path.display()))?.trim_ascii().to_vec())
 }
 
-/// Whether these bytes can serve as a key.
+/// Checks that a key is long and varied enough.
 ///
 /// # Errors
-/// Why not: the end of a sentence that begins with what holds them.
+/// The reason. It continues a sentence that begins with the key's source.
 pub(crate) fn judge_key(key: &[u8]) -> Result<(), String> {
     if key.len() < KEY_BYTES_MIN {
         return Err(format!("holds {} bytes, a key needs {KEY_BYTES_MIN}", key.len()));
@@ -55,20 +55,21 @@ pub(crate) fn judge_key(key: &[u8]) -> Result<(), String> {
     Ok(())
 }
 
-/// The file beside a key file that holds what is accepted too, while a key is being changed; `None` if there is none.
+/// The path of the `.previous` file, which holds a second accepted key during a rotation; `None` if it does not exist.
 pub(crate) fn previous_of(path: &Path) -> Option<PathBuf> {
     let mut name = path.as_os_str().to_owned();
     name.push(".previous");
     let previous = PathBuf::from(name);
-    // A file that is there and cannot be read is not missing: whoever reads it says why.
+    // An unreadable file is not treated as missing, so that the caller's read reports the error.
     let missing = previous.symlink_metadata().is_err_and(|error| error.kind() == ErrorKind::NotFound);
     (!missing).then_some(previous)
 }
 
-/// Reads a file with a password that somebody else chose: white space around it removed.
+/// Reads a password file and trims white space. The strength of the password is not checked, because another system
+/// defines it.
 ///
 /// # Errors
-/// A sentence that says why the file cannot serve; nothing was changed.
+/// A message that names the file and the cause.
 pub fn read_password_file(path: &Path) -> Result<String, String> {
     let password =
         String::from_utf8(read_trimmed(path)?).map_err(|_| format!("{} is not UTF-8 text", path.display()))?;

@@ -1,7 +1,7 @@
-//! Where values come from: a TOML file, the environment, flags; each later source wins.
+//! The sources of configuration values: a TOML file, the environment and flags. Later sources override earlier ones.
 //!
-//! Invariants: reading has no effect outside the arguments; every value that is taken has an origin; a value that cannot
-//! be taken leaves the key as it was and adds one problem.
+//! Invariants: reading has no side effects. Every accepted value has an origin. An invalid value leaves its key
+//! unchanged and adds one problem.
 
 use std::io::Read;
 
@@ -12,34 +12,34 @@ use super::key::{self, Entry, KEYS, Notes};
 use super::value::{Node, Raw, Table};
 use super::{Code, Config, Origin, Problem, encoding, environment};
 
-/// Everything a configuration is made from.
+/// All inputs from which a configuration is loaded.
 #[derive(Clone, Debug)]
 pub struct Sources {
     /// The configuration file, if one was named.
     pub file: Option<File>,
-    /// Environment variables that are configuration: `STARLING_` with a `__`. Others are ignored, with a warning if they
-    /// resemble one.
+    /// Environment variables. Those with the prefix `STARLING_` and a `__` set keys. Others are ignored, with a warning
+    /// if they resemble one.
     pub environment: Vec<(String, String)>,
     /// Flags that were given.
     pub flags: Vec<Flag>,
-    /// What the machine says about itself.
+    /// Properties of the host.
     pub facts: Facts,
 }
 
-/// A configuration file that was read, or could not be.
+/// The result of reading a configuration file.
 #[derive(Clone, Debug)]
 pub struct File {
-    /// Its name as given.
+    /// The file name as given.
     pub name: String,
-    /// Its text, or why there is none.
+    /// The file's text, or why it could not be read.
     pub text: Result<String, String>,
 }
 
-/// A configuration file is written by people: whatever is larger is the wrong file.
+/// Maximum size of a configuration file. A larger file is the wrong file.
 const FILE_BYTES_MAX: u64 = 1 << 20;
 
 impl File {
-    /// Reads the file of this name, as far as it can be.
+    /// Reads the named file. A failure is recorded in `text`.
     pub fn read(name: String) -> File {
         let mut bytes = Vec::new();
         let read = std::fs::File::open(&name).and_then(|file| file.take(FILE_BYTES_MAX + 1).read_to_end(&mut bytes));
@@ -61,7 +61,7 @@ impl Sources {
         Sources { file, environment: Vec::new(), flags: Vec::new(), facts }
     }
 
-    /// The same with what the file holds now.
+    /// Returns the same sources with the file read again.
     pub(crate) fn again(&self) -> Sources {
         Sources { file: self.file.as_ref().map(|file| File::read(file.name.clone())), ..self.clone() }
     }
@@ -74,11 +74,11 @@ pub struct Flag {
     pub name: &'static str,
     /// The key it sets.
     pub path: &'static str,
-    /// Its value.
+    /// The flag's value.
     pub raw: Raw,
 }
 
-/// Facts that defaults are made from.
+/// Properties of the host from which defaults are derived.
 #[derive(Clone, Debug)]
 pub struct Facts {
     /// The host name.
@@ -87,7 +87,7 @@ pub struct Facts {
     pub cores: usize,
 }
 
-/// Sets in `config` whatever the sources say. False if the file could not be read, so that its values are unknown.
+/// Applies all sources to `config`. Returns `false` if the file could not be read, so that its values are unknown.
 pub(super) fn apply(sources: &Sources, config: &mut Config, notes: &mut Notes) -> bool {
     let readable = sources.file.as_ref().is_none_or(|file| read_file(file, config, notes));
     read_environment(&sources.environment, config, notes);
@@ -123,7 +123,7 @@ fn read_file(file: &File, config: &mut Config, notes: &mut Notes) -> bool {
     };
     let origin = |offset: usize| position(&file.name, text, offset);
     let (table, errors) = DeTable::parse_recoverable(text);
-    // Only the first: what follows is mostly the parser's own confusion.
+    // Report only the first syntax error. Later ones mostly result from it.
     let first = errors.iter().min_by_key(|error| error.span().map_or(0, |span| span.start));
     if let Some(error) = first {
         let origin = error.span().map(|span| origin(span.start));
@@ -134,7 +134,7 @@ fn read_file(file: &File, config: &mut Config, notes: &mut Notes) -> bool {
         return false;
     }
     notes.read_table(config, KEYS, ("", ""), &nodes(table.get_ref(), &origin));
-    // The parser sorts by name, people read by line.
+    // The parser sorts keys by name. Report problems in line order instead.
     notes.problems.sort_by_key(|problem| problem.origin.as_ref().map_or((0, 0), Origin::place));
     true
 }

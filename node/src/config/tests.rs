@@ -1,4 +1,4 @@
-//! Tests of the configuration: one table of refusals, then precedence, origins, defaults, and the texts made from keys.
+//! Tests of the configuration: error messages, precedence, origins, defaults and rendered output.
 
 mod spellings;
 
@@ -21,7 +21,7 @@ fn sources(text: Option<&str>) -> Sources {
     Sources { file, environment: Vec::new(), flags: Vec::new(), facts: facts() }
 }
 
-/// Loads a file; one that is not about namespaces is given the least that a file needs.
+/// Loads a file, and adds the required namespace if the text has none.
 fn from_file(text: &str) -> Result<Loaded, Vec<String>> {
     let text =
         if text.contains("namespace]") { text.to_owned() } else { format!("{text}\n[[namespace]]\nname = \"/\"\n") };
@@ -38,7 +38,7 @@ fn lines(problems: &[Problem]) -> Vec<String> {
     problems.iter().map(ToString::to_string).collect()
 }
 
-/// Files that hold exactly one mistake, and the one line that is said about it.
+/// Files with exactly one mistake, each with its expected error line.
 const REFUSED: &[(&str, &str)] = &[
     (
         "[socketio]\nping_intervall = \"25s\"",
@@ -56,11 +56,11 @@ const REFUSED: &[(&str, &str)] = &[
     ),
     (
         "[backend.webhooks]\nurl = \"http://127.0.0.1:1/\"",
-        r#"error[C021]: "backend.webhooks.url" would never be called: "backend.webhooks.events" names nothing at s.toml:2:1"#,
+        r#"error[C021]: "backend.webhooks.url" would never be called: "backend.webhooks.events" is empty at s.toml:2:1"#,
     ),
     (
         "[backend]\nhooks = [\"event\"]\nurl = \"http://127.0.0.1:1/\"",
-        r#"error[C021]: "backend.url" needs "backend.secret_file": the application knows calls by their signature at s.toml:3:1 (make one: head -c 32 /dev/urandom | base64)"#,
+        r#"error[C021]: "backend.url" needs "backend.secret_file": the application verifies calls by their signature at s.toml:3:1 (make one: head -c 32 /dev/urandom | base64)"#,
     ),
     (
         "[backend]\nurl = \"https://me:word@app.example.com/\"",
@@ -206,15 +206,15 @@ const REFUSED: &[(&str, &str)] = &[
     ),
     (
         "[auth]\nanonymous = false",
-        r#"error[C021]: "auth.anonymous" = false would let nobody in: nothing says how tokens are checked at s.toml:2:1 (set auth.jwt.key_file or auth.jwt.jwks)"#,
+        r#"error[C021]: "auth.anonymous" = false would let nobody in: no token keys are configured at s.toml:2:1 (set auth.jwt.key_file or auth.jwt.jwks)"#,
     ),
     (
         "[auth]\ncookie = \"session\"",
-        r#"error[C021]: "auth.cookie" has no effect: nothing says how tokens are checked at s.toml:2:1 (set auth.jwt.key_file or auth.jwt.jwks)"#,
+        r#"error[C021]: "auth.cookie" has no effect: no token keys are configured at s.toml:2:1 (set auth.jwt.key_file or auth.jwt.jwks)"#,
     ),
     (
         "[auth]\njwt = {key_file = \"/gone\", jwks = \"/gone\"}",
-        r#"error[C021]: "auth.jwt.key_file" and "auth.jwt.jwks" both say which keys tokens are checked with at s.toml:2:28 (remove one)"#,
+        r#"error[C021]: "auth.jwt.key_file" and "auth.jwt.jwks" are both set at s.toml:2:28 (remove one)"#,
     ),
     (
         "[auth]\njwt = {key_file = \"/gone\"}",
@@ -234,11 +234,11 @@ const REFUSED: &[(&str, &str)] = &[
     ),
     (
         "[server]\nproxy_protocol = true",
-        r#"error[C021]: "server.proxy_protocol" = true needs "server.trusted_proxies": nobody else may name clients at s.toml:2:1 (name the networks of your balancers)"#,
+        r#"error[C021]: "server.proxy_protocol" = true needs "server.trusted_proxies": only those may send the header at s.toml:2:1 (name the networks of your balancers)"#,
     ),
     (
         "[cluster]\nseeds = [\"other:3002\"]",
-        r#"error[C022]: "cluster.seeds" needs "cluster.key_file": nodes know each other by it at s.toml:2:1 (set it to a file with the same 32 random bytes on every node)"#,
+        r#"error[C022]: "cluster.seeds" needs "cluster.key_file": nodes authenticate each other with it at s.toml:2:1 (set it to a file with the same 32 random bytes on every node)"#,
     ),
     (
         "[cluster]\nadvertise = \"0.0.0.0:3002\"",
@@ -250,7 +250,7 @@ const REFUSED: &[(&str, &str)] = &[
     ),
 ];
 
-/// As [`REFUSED`], about namespaces: each stands below `[[namespace]]` and `name = "/"`.
+/// Like [`REFUSED`], for namespaces. Each text follows `[[namespace]]` and `name = "/"`.
 const REFUSED_NAMESPACES: &[(&str, &str)] = &[
     (
         "allow_jion = \"anonymous\"",
@@ -538,7 +538,7 @@ fn a_stop_that_might_not_be_over_when_the_node_is_killed_is_refused() {
     assert_eq!(why.len(), 1);
     assert!(why[0].contains("\"drain.grace\" is \"1m 42s\", and a stop may take \"1m 43s\""), "{}", why[0]);
     assert_eq!(drain("103s").unwrap().config.drain.grace, Duration::from_secs(103));
-    assert!(drain("0s").is_ok(), "nobody said how long it may take");
+    assert!(drain("0s").is_ok(), "a grace of zero means unknown");
 }
 
 #[test]

@@ -21,7 +21,7 @@ use crate::{
     util::key_file::{BOM, read_pem, read_text},
 };
 
-/// The keys in use.
+/// The keys that verify tokens.
 #[derive(Debug, PartialEq)]
 pub(crate) struct Keys {
     algorithm: Algorithm,
@@ -29,7 +29,7 @@ pub(crate) struct Keys {
     keys: Option<Vec<Key>>,
 }
 
-/// The result of reading keys: a running node uses them even if there is a problem, which it logs.
+/// The result of reading keys. A running node uses the keys even if there is a problem, which it logs.
 pub(crate) struct Found {
     pub(crate) keys: Keys,
     /// Why the set has no usable key, or why one was skipped.
@@ -47,14 +47,14 @@ pub(crate) enum Unverified {
     Signature,
 }
 
-/// A secret, or a public key in the form that its algorithm takes.
+/// An HMAC secret, or a public key in the encoding that `ring` expects for its algorithm.
 #[derive(PartialEq)]
 struct Key {
     name: Option<String>,
     bytes: Vec<u8>,
 }
 
-/// What an algorithm needs.
+/// How an algorithm verifies signatures: with a shared secret or with a public key.
 enum Method {
     Secret(hmac::Algorithm),
     Public(&'static dyn VerificationAlgorithm),
@@ -64,12 +64,12 @@ impl Keys {
     /// Reads the files that the configuration names. Keys at a URL are not fetched here.
     ///
     /// # Errors
-    /// A sentence that names the file and the cause. A set without a usable key is an error.
+    /// A message that names the file and the cause. A set without a usable key is an error.
     pub(crate) fn read(jwt: &Jwt) -> Result<Keys, String> {
         Keys::reread(jwt)?.complete()
     }
 
-    /// Reads the files of a running node again.
+    /// Rereads the key files of a running node.
     pub(crate) fn reread(jwt: &Jwt) -> Result<Found, String> {
         let algorithm = jwt.algorithm;
         if let Some(KeySet::File(path)) = &jwt.jwks {
@@ -85,7 +85,7 @@ impl Keys {
         Ok(Found { keys: Keys { algorithm, keys: Some(keys) }, problem: None })
     }
 
-    /// The keys of a set that are for this algorithm.
+    /// Parses a JSON Web Key Set and keeps the keys for `algorithm`.
     #[cfg(any(test, fuzzing))]
     pub(crate) fn of_set(text: &[u8], algorithm: Algorithm) -> Result<Keys, String> {
         Found::in_set(text, algorithm, "the set")?.complete()
@@ -112,7 +112,7 @@ impl Keys {
         self.algorithm
     }
 
-    /// Whether one of the keys signed this. A signature that names its key is no other key's.
+    /// Verifies a signature against the keys that match the key id `name`, or against all keys if there is no id.
     pub(crate) fn check(&self, name: Option<&str>, signed: &[u8], signature: &[u8]) -> Result<(), Unverified> {
         if self.is_pending() {
             return Err(Unverified::NoKeys);
@@ -125,7 +125,7 @@ impl Keys {
         if is_signed { Ok(()) } else { Err(Unverified::Signature) }
     }
 
-    /// The signature of the first key, if it is a secret.
+    /// Signs `message` with the first key. `None` if that key is not a secret.
     pub(crate) fn sign(&self, message: &[u8]) -> Option<Vec<u8>> {
         match (method(self.algorithm), self.keys.iter().flatten().next()) {
             (Method::Secret(algorithm), Some(key)) => {
@@ -140,7 +140,7 @@ impl Found {
     /// Parses a JSON Web Key Set. `source` names it in messages.
     pub(crate) fn in_set(text: &[u8], algorithm: Algorithm, source: &str) -> Result<Found, String> {
         let set: Set = serde_json::from_slice(text.strip_prefix(BOM).unwrap_or(text))
-            .map_err(|error| format!("{source} is no set of keys: {error}"))?;
+            .map_err(|error| format!("{source} is not a JSON Web Key Set: {error}"))?;
         let (mut keys, mut problem) = (Vec::new(), None);
         for jwk in set.keys.iter().filter_map(|jwk| Jwk::deserialize(jwk).ok()) {
             let Some(bytes) = jwk.bytes_for(algorithm) else { continue };
@@ -156,7 +156,7 @@ impl Found {
         Ok(Found { keys: Keys { algorithm, keys: Some(keys) }, problem })
     }
 
-    /// The keys, if there was no problem.
+    /// Returns the keys, or the problem as an error.
     pub(crate) fn complete(self) -> Result<Keys, String> {
         self.problem.map_or(Ok(self.keys), Err)
     }
@@ -192,7 +192,7 @@ fn method(algorithm: Algorithm) -> Method {
     }
 }
 
-/// The secret in a file, or its public keys.
+/// Reads the secret or the public keys in a file.
 fn of_file(path: &Path, algorithm: Algorithm) -> Result<Vec<Key>, String> {
     let (name, word) = (path.display(), algorithm.as_str());
     let keys = if algorithm.is_symmetric() {
@@ -213,7 +213,7 @@ struct Set {
     keys: Vec<serde_json::Value>,
 }
 
-/// A key of a set (RFC 7517, 4; RFC 7518, 6).
+/// One key of a JSON Web Key Set (RFC 7517, 4; RFC 7518, 6).
 #[derive(Deserialize)]
 struct Jwk {
     kty: String,
@@ -230,7 +230,7 @@ struct Jwk {
 }
 
 impl Jwk {
-    /// The key as its algorithm takes it; `None` if it is for another one or another use.
+    /// The key in the encoding that `algorithm` needs. `None` if the key is for another algorithm or another use.
     fn bytes_for(&self, algorithm: Algorithm) -> Option<Vec<u8>> {
         let other = |said: &Option<String>, wanted: &str| said.as_deref().is_some_and(|said| said != wanted);
         if other(&self.usage, "sig") || other(&self.alg, algorithm.as_str()) {
@@ -247,7 +247,7 @@ impl Jwk {
     }
 }
 
-/// An RSAPublicKey (RFC 8017, A.1.1).
+/// Encodes an RSAPublicKey in DER (RFC 8017, A.1.1).
 fn rsa_key(modulus: &[u8], exponent: &[u8]) -> Vec<u8> {
     yasna::construct_der(|writer| {
         writer.write_sequence(|fields| {

@@ -1,8 +1,10 @@
-//! Values as they are written, and how each type is read from them and shown again.
+//! Raw configuration values, and how each type is parsed from them and rendered.
 //!
-//! Invariants: `Setting::read(literal(x)) == x` for every type; an error says what would have been right, never how
-//! parsing failed; letter case and surrounding spaces do not count in words, numbers and units; a duration without a unit
-//! is refused, because seconds and milliseconds are equally likely.
+//! Invariants:
+//! - `Setting::read(literal(x)) == x` for every type.
+//! - An error states what is expected, not how parsing failed.
+//! - Letter case and surrounding spaces are ignored in words, numbers and units.
+//! - A duration without a unit is refused, because seconds and milliseconds are equally likely.
 
 use std::fmt;
 use std::net::{IpAddr, SocketAddr};
@@ -14,7 +16,7 @@ use ipnet::IpNet;
 use super::Origin;
 use crate::util::url::{Url, without_password};
 
-/// A value before its key gave it a type.
+/// A value before it is parsed as its key's type.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Raw {
     /// A TOML string.
@@ -25,17 +27,17 @@ pub enum Raw {
     Bool(bool),
     /// A TOML list of strings, or a repeated flag.
     List(Vec<String>),
-    /// Text from the environment or a flag: the key decides what it means.
+    /// Untyped text from the environment or a flag.
     Word(String),
     /// A TOML table.
     Table(Vec<Node>),
     /// A TOML list of tables; never empty.
     Tables(Vec<Table>),
-    /// A TOML type that no key has.
+    /// A TOML type that no key accepts.
     Other(&'static str),
 }
 
-/// A name in a TOML table, and what stands there.
+/// One entry of a TOML table: its name, origin and value.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Node {
     pub(super) name: String,
@@ -43,7 +45,7 @@ pub struct Node {
     pub(super) raw: Raw,
 }
 
-/// One table of a list.
+/// One table in an array of tables.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Table {
     pub(super) origin: Origin,
@@ -68,7 +70,7 @@ impl fmt::Display for Raw {
 pub(super) trait Setting: Sized {
     /// Reads a value; the error completes the sentence "KEY …".
     fn read(raw: &Raw) -> Result<Self, String>;
-    /// The value as a TOML literal; an optional value that is absent is the empty text.
+    /// The value as a TOML literal. An unset optional value is an empty string.
     fn literal(&self) -> String;
 }
 
@@ -98,7 +100,7 @@ impl Setting for bool {
         if let Raw::Bool(value) = raw {
             return Ok(*value);
         }
-        // Variables have no types, so they use all the customary words.
+        // Environment variables and flags are untyped, so they accept all the customary words.
         let is_variable = matches!(raw, Raw::Word(_));
         match word(raw).as_deref() {
             Some("true") => Ok(true),
@@ -261,7 +263,7 @@ impl Setting for Size {
     }
 }
 
-/// A set of words, one of which a key takes.
+/// Defines an enum for a key that takes one of a fixed set of words.
 macro_rules! choice {
     ($(#[$meta:meta])* $name:ident { $($(#[$variant_meta:meta])* $variant:ident = $word:literal),+ }) => {
         $(#[$meta])*
@@ -269,7 +271,7 @@ macro_rules! choice {
         pub enum $name { $($(#[$variant_meta])* $variant),+ }
 
         impl $name {
-            /// The word for it.
+            /// The value as it is written in the configuration.
             pub fn as_str(self) -> &'static str {
                 match self { $($name::$variant => $word),+ }
             }
@@ -290,31 +292,31 @@ macro_rules! choice {
 pub(super) use choice;
 
 choice! {
-    /// Where recent history lives.
+    /// The storage backend for recent history.
     StoreKind {
         /// On disk, in `store.dir`.
         Sled = "sled",
-        /// In memory: gone when the process ends.
+        /// In memory, and lost when the process exits.
         Memory = "memory"
     }
 }
 
 choice! {
-    /// What the smaller side of a cut does with publishes.
+    /// How the minority side of a partition handles publishes.
     Minority {
-        /// It takes them; nothing is lost when the sides find together.
+        /// Accepts publishes. The histories are merged without loss when the partition heals.
         Serve = "serve",
-        /// It refuses them with `no_quorum`, and history is read.
+        /// Refuses publishes with `no_quorum`. History can still be read.
         ReadOnly = "read_only"
     }
 }
 
 choice! {
-    /// How log lines look.
+    /// The format of log lines.
     LogFormat {
-        /// For people.
+        /// Human-readable text.
         Text = "text",
-        /// One JSON object a line.
+        /// One JSON object per line.
         Json = "json"
     }
 }
@@ -345,12 +347,12 @@ impl Setting for Transports {
     }
 }
 
-/// Networks, as CIDR.
+/// A list of IP networks in CIDR notation.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Networks(pub Vec<IpNet>);
 
 impl Networks {
-    /// Whether one of them holds this address.
+    /// Whether any of the networks contains the address.
     pub fn contains(&self, address: IpAddr) -> bool {
         self.0.iter().any(|network| network.contains(&address))
     }

@@ -1,16 +1,16 @@
-//! The stock Socket.IO Admin UI (npm `@socket.io/admin-ui`): a page that connects to the namespace `/admin` as any client does,
-//! and sees and moves the sockets of the whole cluster.
+//! Support for the stock Socket.IO Admin UI (npm `@socket.io/admin-ui`). The page connects to the namespace `/admin`
+//! like any client, and can list and manage the sockets of the whole cluster.
 //!
-//! How to read it: `AdminUi` is a handler in front of all others that has this namespace to itself; `attend` looks at the cluster
-//! while somebody is there; `board` turns what it sees into the events that the page understands.
+//! `AdminUi` is the outermost handler and has this namespace to itself. While a page is connected, a task polls the
+//! cluster, and a `PageState` turns each snapshot into the events that the page expects.
 //!
 //! Invariants:
-//! - nobody is in the namespace without a key of the HTTP API (`api::Keys`), or without the role that an order takes; a key that
-//!   ends is asked for anew;
-//! - neither the backend nor the embedding program is asked about this namespace, so that a key is shown to nobody;
-//! - without `admin.ui` there is no namespace, and while nobody is in it nothing is asked.
+//! - Connecting needs an API key, and commands need the `admin` role. When a key or session expires, the page must sign
+//!   in again.
+//! - Neither the backend nor the embedding program is called for this namespace, so keys are never exposed to them.
+//! - Without `admin.ui` the namespace does not exist, and while no page is connected the cluster is not polled.
 //!
-//! Source of the events: `dist/index.js` and `ui/dist` of the package, version 0.5.1.
+//! The events follow `dist/index.js` and `ui/dist` of version 0.5.1 of the package.
 
 mod poller;
 mod view;
@@ -36,27 +36,27 @@ use crate::{
 
 pub(crate) use poller::attend;
 
-/// How long somebody is known who has signed in.
+/// The lifetime of a session token, in seconds.
 const PASS_S: u64 = 12 * 60 * 60;
-/// How long nodes may take to carry out an order.
+/// How long nodes have to reply to a command or a listing.
 const PATIENCE: Duration = Duration::from_secs(2);
 
-/// See the module.
+/// The handler of the Admin UI's namespace.
 pub(crate) struct AdminUi {
     keys: Arc<Keys>,
     visits: Arc<Visits>,
-    /// Everybody else's handler.
+    /// The handler for all other namespaces.
     others: Arc<dyn Handler>,
 }
 
-/// Who came to look and is not attended to yet.
+/// The newly connected pages, and the signal that wakes the polling task.
 #[derive(Default)]
 pub(crate) struct Visits {
     newcomers: Mutex<Vec<String>>,
     look: Notify,
 }
 
-/// What the page sends along when it connects. It asks for a user's name too, which keys do not have.
+/// The page's `auth` object. Its user name is ignored, because API keys have none.
 #[derive(Default, Deserialize)]
 #[serde(rename_all = "camelCase")]
 struct Shown {
@@ -64,11 +64,13 @@ struct Shown {
     session_id: Option<String>,
 }
 
-/// `join` and `leave`: namespace, room, and whom: a socket or the members of a room; `None` is everybody.
+/// The arguments of `join` and `leave`: namespace, room, and a socket id or room that selects the sockets (`None` for
+/// all).
 #[derive(Deserialize)]
 struct Move(String, String, #[serde(default)] Option<String>);
 
-/// `_disconnect`: namespace, whether with the connection, and whom.
+/// The arguments of `_disconnect`: namespace, whether to close the connection, and a socket id or room that selects the
+/// sockets.
 #[derive(Deserialize)]
 struct SendAway(String, bool, #[serde(default)] Option<String>);
 
@@ -77,19 +79,19 @@ impl AdminUi {
         AdminUi { keys, visits, others }
     }
 
-    /// Who shows a key, or the pass that it got for one, is kept as the holder of that pass.
+    /// Authenticates a page by API key or session token, and stores the session token in the identity's data.
     fn identity(&self, auth: Option<&str>) -> Result<Identity, Refused> {
         let shown: Shown = auth.and_then(|auth| serde_json::from_str(auth).ok()).unwrap_or_default();
         let now_s = clock::wall_ms() / 1_000;
         let known = shown.session_id.filter(|pass| self.keys.role_of_pass(pass, now_s).is_some());
         let pass = known.or_else(|| self.keys.pass(shown.password?.as_bytes(), now_s + PASS_S));
         let data = pass.and_then(|pass| to_raw_value(&pass).ok());
-        // The page knows these very words, and asks again.
+        // The page matches this exact message and shows its sign-in form again.
         let data = data.ok_or_else(|| Refused::new(Code::Unauthorized, "invalid credentials"))?;
         Ok(Identity::default().with_data(data))
     }
 
-    /// Does what the page asks for, and shows what came of it.
+    /// Runs a command from the page, acknowledges it and triggers a refresh.
     fn obey(&self, socket: &mut Socket<'_>, event: &Event<'_>, ack: Option<Ack>) -> Handled {
         let order = match self.order(socket, event) {
             Ok(Some(order)) => order,
@@ -113,7 +115,7 @@ impl AdminUi {
         }))
     }
 
-    /// Begins what the page asks for; `None` if there is no such event.
+    /// Checks the role and starts a command. `None` if the event is not a command.
     fn order(&self, socket: &Socket<'_>, event: &Event<'_>) -> Result<Option<Reply<Reached>>, Refused> {
         let name = event.name();
         if !["join", "leave", "_disconnect"].contains(&name) {
@@ -136,7 +138,7 @@ impl AdminUi {
         Ok(Some(reply))
     }
 
-    /// Tells the page what it may do, and has it shown what there is.
+    /// Sends a new page its session token and supported features, and registers it with the polling task.
     fn welcome(&self, socket: &mut Socket<'_>) {
         let may_all = role(&self.keys, socket).is_some_and(|role| role.includes(Role::Admin));
         let orders: &[&str] =
@@ -147,7 +149,7 @@ impl AdminUi {
         let config = json!([{ "supportedFeatures": features }]).to_string();
         for (event, args) in [("session", pass), ("config", config)] {
             if let Err(error) = socket.emit(event, &Args::text(args)) {
-                tracing::error!(%error, event, "the Admin UI cannot be told");
+                tracing::error!(%error, event, "could not send an event to the Admin UI");
             }
         }
         self.visits.newcomers.lock().unwrap_or_else(PoisonError::into_inner).push(socket.id().to_owned());
@@ -155,7 +157,7 @@ impl AdminUi {
     }
 }
 
-/// Whose pass a socket has, as long as it is good.
+/// The role of a socket's session token, or `None` if the token is no longer valid.
 fn role(keys: &Keys, socket: &Socket<'_>) -> Option<Role> {
     let pass: String = serde_json::from_str(socket.data()?.get()).ok()?;
     keys.role_of_pass(&pass, clock::wall_ms() / 1_000)

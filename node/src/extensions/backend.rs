@@ -1,14 +1,13 @@
-//! The application behind the gateway, asked over HTTP: how a question gets there and what comes back (`interface.md` 2).
+//! HTTP calls to the application backend: hooks, which wait for a decision, and webhooks, which report events.
 //!
-//! How to read it: `hooks` is the handler that asks; a `call` is carried there signed (`courier`), unless the `breaker` is open,
-//! and comes back as an `answer`. What has happened is told without being asked (`webhooks`), and who was lost with a node is told
-//! by another (`will`, `heir`).
+//! The `Hooks` handler builds a `Call`. Unless the circuit breaker is open, the `BackendClient` signs and posts it, and
+//! the response is parsed into a `HookReply`. `Webhooks` are queued and sent in batches. If a node fails, its backup
+//! node sends the webhooks for its lost sockets.
 //!
 //! Invariants:
-//! - every question ends within `backend.timeout`, with an answer or a refusal: where nobody answers nobody is let in, and
-//!   nothing is done;
-//! - the bytes of calls in progress are bounded (`budget`); further calls are refused as `overloaded`;
-//! - a client learns the kind of a failure; the details are only in the log (`failure`).
+//! - Every hook call ends within `backend.timeout`. Without a reply, the client's request is refused and has no effect.
+//! - The bytes of calls in progress are bounded (`Budget`). Further calls are refused as `overloaded`.
+//! - A client learns only the kind of a `Failure`. The details are in the log.
 
 mod actions;
 pub(crate) mod backup_node;
@@ -40,7 +39,7 @@ use client::Courier;
 
 /// A reply may have twice `socketio.max_payload`, for base64 or for an event and its acknowledgement, plus this much.
 const ANSWER_SPARE_BYTES: usize = 64 * 1024;
-/// The limit of a reply is never below this.
+/// The size limit of a reply is never below this.
 const ANSWER_BYTES_MIN: usize = 1024 * 1024;
 
 /// Makes the hook calls of a node.
@@ -48,25 +47,25 @@ pub(crate) struct Backend {
     client: Client,
     courier: Arc<Courier>,
     hooks: Words<Hook>,
-    /// Headers that it is told when a client wants in.
+    /// The handshake headers that are included in the `connect` call.
     headers: Vec<String>,
-    /// Who is nameless may enter.
+    /// Whether clients without a user may connect.
     anonymous: bool,
     budget: Budget,
     breaker: Mutex<Breaker>,
 }
 
-/// Whoever is behind the gateway: who is asked, and who is told.
+/// The configured connections to the backend: hooks, webhooks, both or neither.
 #[derive(Default)]
 pub(crate) struct Behind {
     pub(crate) asked: Option<Arc<Backend>>,
     pub(crate) told: Option<Arc<Webhooks>>,
 }
 
-/// The application of a configuration, if it has one, and the thread that talks to it.
+/// Sets up the configured hooks and webhooks, and starts the thread that sends them.
 ///
 /// # Errors
-/// A sentence that says what is wrong with a file, or that there can be no thread.
+/// A message that names an unusable file, or the reason why the thread could not start.
 pub(crate) fn start(config: &Config, generation: u64, metrics: &Arc<Metrics>) -> Result<Behind, String> {
     if config.backend.url.is_none() && config.backend.webhooks.url.is_none() {
         return Ok(Behind::default());
@@ -93,17 +92,17 @@ impl Backend {
         })))
     }
 
-    /// Whether it is asked about this.
+    /// Whether this hook is enabled.
     pub(crate) fn decides(&self, hook: Hook) -> bool {
         self.hooks.has(hook)
     }
 
-    /// Headers that it is told when a client wants in.
+    /// The handshake headers that are included in the `connect` call.
     pub(crate) fn headers(&self) -> &[String] {
         &self.headers
     }
 
-    /// Whether clients may enter whom it gives no name.
+    /// Whether a client may connect if the backend assigns it no user.
     pub(crate) fn admits_anonymous(&self) -> bool {
         self.anonymous
     }
@@ -162,7 +161,7 @@ impl Backend {
         Ok(Answer::parse(answer.status, &answer.body)?)
     }
 
-    /// Does something with the breaker, and shows how it stands.
+    /// Runs `with` on the circuit breaker, then updates the breaker's gauge.
     fn judge<T>(&self, with: impl FnOnce(&mut Breaker) -> T) -> T {
         let mut breaker = self.breaker.lock().unwrap_or_else(PoisonError::into_inner);
         let result = with(&mut breaker);

@@ -1,8 +1,10 @@
-//! The built-in events: `room:join`, `room:leave`, `room:publish`, `room:history`, `room:presence` and, where tokens are taken,
-//! `auth:refresh` (`interface.md` 1.1), around the handler of the embedding program.
+//! The built-in events, which wrap the application's handler: `room:join`, `room:leave`, `room:publish`,
+//! `room:history`, `room:presence` and, with token authentication, `auth:refresh`.
 //!
-//! Invariants: it is a handler like any other, written on what every handler has; every event that asks for an answer gets
-//! one, a refusal names what is wrong with which field; an event's arguments are validated whole before anything changes.
+//! Invariants:
+//! - This is an ordinary `Handler`, written on the handler API.
+//! - Every event that expects an ack gets one, and a refusal names the field and what is wrong with it.
+//! - All arguments of an event are validated before anything changes.
 
 use std::{str::FromStr, sync::Arc};
 
@@ -26,10 +28,10 @@ mod permission;
 use args::{HistoryArgs, JoinArgs, PublishArgs, Replay, publish_args, relayed, room_of, token_of, with_past};
 use permission::{Unmet, is_own};
 
-/// The event that brings a newer token. Its name does not follow `socketio.builtin_prefix`.
+/// The event that replaces a client's token with a newer one. Its name does not follow `socketio.builtin_prefix`.
 pub(crate) const REFRESH: &str = "auth:refresh";
 
-/// The events about rooms that are handled here.
+/// The built-in room events.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Verb {
     Join,
@@ -54,7 +56,7 @@ impl FromStr for Verb {
     }
 }
 
-/// See the module.
+/// The handler that processes the built-in events, and passes everything else to the application's handler.
 #[derive(Clone)]
 pub(crate) struct Builtin {
     names: Names,
@@ -63,7 +65,7 @@ pub(crate) struct Builtin {
 }
 
 impl Builtin {
-    /// The built-in events in front of a program's own.
+    /// Wraps the application's handler with the built-in events.
     pub(crate) fn new(names: Names, live: Live, program: Arc<dyn Handler>) -> Builtin {
         Builtin { names, live, program }
     }
@@ -72,7 +74,7 @@ impl Builtin {
         event.strip_prefix(self.names.builtin_prefix())?.parse().ok()
     }
 
-    /// Does what a client asks for; `decided` is what the program said to it, if it was asked already.
+    /// Handles a built-in room event. `decided` is the application's decision, if a deferred one has just completed.
     fn handle(
         &self,
         verb: Verb,
@@ -148,7 +150,7 @@ impl Builtin {
         ack: &mut Option<Ack>,
         decided: Option<Decision>,
     ) -> Result<(), Unmet> {
-        // First of all: a flood is not read, and no backend is asked about it.
+        // Checked first, so that a flood costs neither parsing nor backend calls.
         socket.check_in_time()?;
         let PublishArgs { room, room_is_null, event: name, args, echo, volatile, id } = PublishArgs::read(event)?;
         if room_is_null {
@@ -163,11 +165,11 @@ impl Builtin {
         if id.len() > ID_BYTES_MAX {
             return Err(Refused::bad_request(format!("id: at most {ID_BYTES_MAX} bytes")).into());
         }
-        // What goes to a whole namespace has no order and no history either.
+        // A broadcast to a whole namespace is also unordered and not stored.
         let volatile =
             volatile || room.is_none() || self.live.load().policy.class(socket.namespace()) == Class::Ephemeral;
         if volatile && !id.is_empty() {
-            let why = "id: a message without history is not remembered, so its id would mean nothing";
+            let why = "id: cannot deduplicate a message without history";
             return Err(Refused::bad_request(why).into());
         }
         let args = publish_args(event, args)?;
@@ -207,7 +209,8 @@ impl Builtin {
         Ok(())
     }
 
-    /// What becomes of an event that is not built in, where the rooms of its sender get what nobody handles.
+    /// Relays an event to its sender's rooms if the application did not handle it. Used in namespaces that enable the
+    /// relay.
     fn relayed(&self, handled: Handled, socket: &mut Socket<'_>, event: &Event<'_>) -> Handled {
         match handled {
             Handled::Yes => Handled::Yes,
@@ -224,7 +227,7 @@ impl Builtin {
         }
     }
 
-    /// Takes a socket into the rooms that its client's token names. It may be back in them already.
+    /// Joins a socket to the rooms that its token names, except those that recovery has already restored.
     fn enter_granted(socket: &mut Socket<'_>) {
         let Some(grant) = socket.grant().cloned() else { return };
         for room in grant.rooms.iter() {
@@ -232,12 +235,12 @@ impl Builtin {
                 continue;
             }
             if let Err(error) = socket.join(Join::new(room).asked()) {
-                tracing::debug!(%error, "a room that a token names was not joined");
+                tracing::debug!(%error, "failed to join a room that the token names");
             }
         }
     }
 
-    /// Gives an event that nobody handled to the rooms of its sender, as far as it may publish to them.
+    /// Publishes an unhandled event to those of its sender's rooms that it may publish to.
     fn relay(&self, socket: &mut Socket<'_>, event: &Event<'_>, ack: &mut Option<Ack>) -> Result<(), Refused> {
         self.names.event(event.name()).map_err(Refused::bad_request)?;
         let args = relayed(event)?;
@@ -245,7 +248,7 @@ impl Builtin {
         let permitted = |room: &String| self.may(socket, room, Action::Publish).is_ok();
         let allowed: Vec<&String> = rooms.iter().filter(|room| permitted(room)).collect();
         if allowed.is_empty() {
-            // Who is in no room is heard by nobody; who may publish to none of its rooms is told so.
+            // A sender without rooms gets a success; one that may publish to none of its rooms gets a refusal.
             rooms.first().map_or(Ok(()), |room| self.may(socket, room, Action::Publish))?;
             return done(socket, ack);
         }
@@ -350,12 +353,12 @@ fn refresh(socket: &mut Socket<'_>, event: &Event<'_>, ack: Option<Ack>) -> Hand
     }
 }
 
-/// Answers that all went well.
+/// Replies with `{ok: true}` if the client expects an ack.
 fn done(socket: &mut Socket<'_>, ack: &mut Option<Ack>) -> Result<(), Refused> {
     answered(socket, ack, r#"{"ok":true}"#)
 }
 
-/// Answers with an object, if an answer is wanted.
+/// Replies with a JSON object if the client expects an ack.
 fn answered(socket: &mut Socket<'_>, ack: &mut Option<Ack>, object: &str) -> Result<(), Refused> {
     match ack.take() {
         Some(ack) => Ok(socket.ack(ack, &envelope::answer(object, Vec::new()))?),

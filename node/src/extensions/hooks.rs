@@ -1,7 +1,9 @@
-//! Hooks: what a program leaves open is put to the backend (`interface.md` 2, decision 13).
+//! Hooks: passes the decisions and events that the embedding program leaves open to the backend.
 //!
-//! Invariants: it is a handler like any other, around that of the embedding program, whose word comes first; the backend is
-//! asked about what `backend.hooks` names and nothing else; where the backend has no opinion the configuration decides.
+//! Invariants:
+//! - `Hooks` is an ordinary handler that wraps the embedding program's handler, whose decisions take precedence.
+//! - Only the hooks listed in `backend.hooks` are called.
+//! - If the backend makes no decision, the configuration decides.
 
 use std::sync::Arc;
 
@@ -41,7 +43,7 @@ impl Hooks {
         self.backend.ask(call, self.live.load().session.max_payload)
     }
 
-    /// Whether a client may enter whom the program lets in.
+    /// Calls the `connect` hook for a client that the program has admitted.
     fn admission(&self, admission: Admission, call: Call<Hook>) -> Admission {
         let (identity, greeting) = match admission {
             Admission::Admit(identity) => (identity, Box::new(|_: &mut Socket<'_>| {}) as Greeting),
@@ -66,7 +68,7 @@ impl Hooks {
         }))
     }
 
-    /// What the backend says where the program has no opinion.
+    /// Calls the backend if the program leaves the decision open.
     fn decision(&self, decision: Decision, call: Call<Hook>) -> Decision {
         match decision {
             Decision::Default => Decision::Later(Later::new(self.ask(call), |socket, answer| match answer {
@@ -81,7 +83,8 @@ impl Hooks {
         }
     }
 
-    /// Has the backend handle what the program does not; `silent` is the acknowledgement if it says nothing about that.
+    /// Passes an event that the program did not handle to the backend. `default_ack` builds the acknowledgement if the
+    /// reply has none.
     fn handled(&self, handled: Handled, silent: fn(&Socket<'_>) -> String, call: Call<Hook>) -> Handled {
         match handled {
             Handled::No(ack) => {
@@ -110,7 +113,7 @@ impl Hooks {
     }
 }
 
-/// A question about a socket, with what is known of it.
+/// Starts a hook call with a socket's namespace, id, user and data.
 fn about(hook: Hook, socket: &Socket<'_>) -> Call<Hook> {
     let call = Call::new(hook, socket.namespace()).text("socket", socket.id());
     call.maybe("user", socket.user()).value("data", socket.data())
@@ -133,7 +136,7 @@ fn query(client: &Handshake<'_>) -> Value {
     query.into()
 }
 
-/// What a client is told whose session goes on.
+/// The default acknowledgement of a successful session refresh.
 fn refreshed(socket: &Socket<'_>) -> String {
     let until = socket.expires_at().map(|at| format!(r#","expires_at":{at}"#)).unwrap_or_default();
     format!(r#"[{{"ok":true{until}}}]"#)

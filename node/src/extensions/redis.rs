@@ -1,16 +1,19 @@
-//! The optional way to and from Redis (`[bridge.redis]`, interface.md 2): programs and old servers that speak there reach
-//! clients here, and hear them.
+//! The optional Redis bridge (`[bridge.redis]`). Emitters and Socket.IO servers that use the Redis adapter can reach
+//! this cluster's clients and receive what they publish.
 //!
-//! How to read it: `lead` (which node takes what comes) → `listen` (the connection that hears) → `inbound` (what is done with
-//! it) → `outward` (what clients published) → `speak` (the connection that tells) → `link` and `resp` (one connection).
+//! Each node has two Redis connections (`Link`). The subscribing one receives messages, and the elected leader
+//! publishes them in the cluster (`Inbound`). The publishing one sends what clients publish (`Outbox`).
 //!
-//! What is promised: a message that Redis gave to everybody is taken by one node of the cluster, once, and from there it is
-//! published like any other: acknowledged, ordered, kept. Between its publisher and that node it has Redis' own promise: who is
-//! not connected has missed it. After the node that takes messages was killed, what comes in the next two seconds is missed.
-//! What clients publish is told by the node they are connected to, once it was acknowledged, and at most once.
+//! Guarantees:
+//! - A message that Redis delivers is published once, by one node. From then on it is acknowledged, ordered and
+//!   replicated like any other.
+//! - Up to that node, Redis pub/sub semantics apply: a disconnected subscriber misses messages. If the leader is
+//!   killed, the messages of the next two seconds are lost.
+//! - A client's publish is sent to Redis by the client's node, after it is acknowledged, at most once.
 //!
-//! Invariants: a thread of its own, which nobody waits for: whatever Redis does, nothing else is touched; without
-//! `bridge.redis.url` there is no thread, no queue, and one branch per publish.
+//! Invariants:
+//! - The bridge runs on its own thread and nothing waits for it, so Redis failures affect nothing else.
+//! - Without `bridge.redis.url` there is no thread and no queue, and the cost is one branch per publish.
 
 use std::{
     cell::{Cell, RefCell},
@@ -63,28 +66,28 @@ use channels::Channels;
 use connection::{Link, LinkError};
 use outbox::Outbox;
 
-/// Pauses between attempts to connect: the first, and the longest.
+/// The initial and the maximum pause between connection attempts.
 const PAUSE: [Duration; 2] = [Duration::from_millis(100), Duration::from_secs(2)];
-/// A connection that lasted so long was a good one.
+/// A connection that lasted this long resets the backoff.
 const LASTED: Duration = Duration::from_secs(10);
-/// Bytes of an answer to a probe.
+/// The size limit of a reply to a probe.
 const PROBE_BYTES_MAX: usize = 4_096;
-/// How long the last messages may take to get to Redis when the node stops.
+/// How long the last messages may take to reach Redis at shutdown.
 const FLUSH_MAX: Duration = Duration::from_secs(1);
 
-/// What both connections share.
+/// The state shared by both Redis connections.
 struct Bridge {
     context: Arc<Context>,
     node: handler::Node,
     redis: Redis,
     url: RedisUrl,
     channels: Channels,
-    /// How others know what this node says: it looks like the id of a socket, so every node of the cluster recognises it, and
-    /// nobody else can make one.
+    /// This node's `uid` in adapter messages. It is signed like a socket id, so every node of the cluster recognizes it
+    /// and it cannot be forged.
     uid: String,
     outbox: RefCell<Outbox>,
     filled: Notify,
-    /// Commands that Redis has not answered.
+    /// The number of commands that Redis has not replied to yet.
     unanswered: Cell<usize>,
     responses: mailbox::Sender<responses::Response>,
     listings: mailbox::Sender<listings::Job>,
@@ -93,25 +96,26 @@ struct Bridge {
     state: RefCell<State>,
 }
 
-/// How the connections are.
+/// The status of the two connections.
 struct State {
-    /// What is wrong with each.
+    /// The current error of each connection, indexed by `Side`.
     troubles: [Option<String>; 2],
-    /// Whether people were told last that there is a connection, or that there is none.
+    /// The status that was logged last: `true` for connected. `None` before the first log line.
     told: Option<bool>,
 }
 
-/// One of the two connections.
+/// One of the two Redis connections.
 #[derive(Clone, Copy, Debug)]
 enum Half {
     Listens,
     Speaks,
 }
 
-/// Starts the bridge's thread, if there is a bridge. `outward` is what shards hand over; the thread ends soon after `end`.
+/// Starts the bridge thread, if a bridge is configured. `outward` receives the shards' outgoing messages. The thread
+/// exits soon after `end` is cancelled.
 ///
 /// # Errors
-/// The system gives no thread or no randomness.
+/// The system could not provide a thread or random bytes.
 pub(crate) fn start(
     context: &Arc<Context>,
     outward: Option<mailbox::Receiver<Outward>>,
@@ -159,13 +163,13 @@ pub(crate) fn start(
     let guarded = move || match catch_unwind(AssertUnwindSafe(run)) {
         Ok(Ok(())) => {}
         Ok(Err(error)) => tracing::error!(%error, "the bridge to Redis could not start; clients are served without it"),
-        Err(_) => tracing::error!("the bridge to Redis ended by a bug; clients are served without it"),
+        Err(_) => tracing::error!("the bridge to Redis panicked; clients are served without it"),
     };
     thread::Builder::new().name("bridge".into()).spawn(guarded).map(Some)
 }
 
-/// Asks Redis as the bridge of these settings would: whether it lets us in and lets us hear. Blocks for some seconds at most;
-/// `None` without a bridge.
+/// Checks that the bridge could connect to Redis and subscribe with these settings. Blocks for a few seconds at most.
+/// `None` if no bridge is configured.
 pub(crate) fn probe(settings: &Redis) -> Option<Result<(), LinkError>> {
     let url = settings.url.as_ref()?;
     let asked = async {
@@ -192,7 +196,7 @@ impl Bridge {
         };
         let ended = async {
             end.cancelled().await;
-            // Shards are gone by now: what they had to tell is here or in the outbox.
+            // The shards have stopped, so all of their messages are in the mailbox or in the outbox.
             let told = || self.context.outward.as_ref().is_none_or(|outward| outward.bytes() == 0);
             let idle = || self.outbox.borrow().is_empty() && self.unanswered.get() == 0 && told();
             let flushed = async {
@@ -210,13 +214,13 @@ impl Bridge {
         }
     }
 
-    /// Publishes something that is not true later.
+    /// Publishes a time-sensitive message ahead of the queued ones.
     fn publish_now(&self, channel: &str, body: &[u8]) {
         self.outbox.borrow_mut().push_urgent(&[b"PUBLISH", channel.as_bytes(), body]);
         self.filled.notify_one();
     }
 
-    /// Counts messages that go nowhere.
+    /// Counts dropped messages.
     fn give_up(&self, why: BridgeDrop, count: u64) {
         self.context.metrics.bridge_dropped.of(why).inc_by(count);
     }
@@ -243,7 +247,8 @@ impl Bridge {
         exists && (named.is_empty() || named.iter().any(|name| name == namespace))
     }
 
-    /// The namespaces whose servers are answered: those that are named, or else written, or else the one that always exists.
+    /// The namespaces whose requests get responses: `bridge.redis.namespaces`, or else the configured namespaces, or
+    /// else `/`.
     fn namespaces(&self) -> Vec<String> {
         let named = self.settings().namespaces.clone();
         let settings = self.context.settings();
@@ -257,17 +262,17 @@ impl Bridge {
         }
     }
 
-    /// Whether a node of this cluster says it, this one included.
+    /// Whether `uid` belongs to a node of this cluster, including this node.
     fn is_ours(&self, uid: &str) -> bool {
         self.node_of(uid).is_some()
     }
 
-    /// The node of this cluster whose name among servers this is, or was.
+    /// The node of this cluster that generated `uid`, in its current or an earlier incarnation.
     fn node_of(&self, uid: &str) -> Option<NodeId> {
         self.context.sid_keys.find(|key| socket_id::place(uid, key)).map(|place| NodeId(place.node))
     }
 
-    /// Whether a word counts: its speaker is a node of this cluster that can be reached.
+    /// Whether `uid` belongs to a node of this cluster that is not down. Only such nodes count in the leader election.
     fn is_peer(&self, uid: &str) -> bool {
         let Some(node) = self.node_of(uid) else { return false };
         let Some(mesh) = &self.context.mesh else { return true };
@@ -276,7 +281,7 @@ impl Bridge {
         known.any(|member| member.node == node && member.state != MemberState::Down)
     }
 
-    /// Notes how one of the connections is, and says so when that changes what people should know.
+    /// Records a connection's status, updates the metrics and health, and logs if the overall status changed.
     fn note(&self, half: Half, trouble: Option<&LinkError>) {
         let mut state = self.state.borrow_mut();
         state.troubles[half as usize] = trouble.map(excerpt);
@@ -297,10 +302,10 @@ impl Bridge {
     }
 }
 
-/// Pauses between connections; they double while none lasts.
+/// Exponential backoff between connection attempts.
 struct Pauses {
     next: Duration,
-    /// The end of the last one.
+    /// When the last pause ended.
     ended: Instant,
 }
 

@@ -1,6 +1,6 @@
-//! One metric per word of a closed set, found by index instead of by a locked map.
+//! Metrics with a fixed set of label values, looked up by index instead of through a locked map.
 //!
-//! Invariants: as many cells as words, in the same order, all made at the start; clones share their cells.
+//! Invariants: there is one cell per label value, in the same order, all created at startup. Clones share their cells.
 
 use std::marker::PhantomData;
 use std::sync::Arc;
@@ -11,7 +11,7 @@ use prometheus_client::metrics::{MetricType, TypedMetric};
 
 use super::{SecondsGauge, label::Label};
 
-/// A metric with one label whose values are the words of `L`.
+/// A metric with one label, whose values are the variants of `L`.
 #[derive(Debug)]
 pub struct By<L, M> {
     cells: Arc<[M]>,
@@ -19,7 +19,7 @@ pub struct By<L, M> {
 }
 
 impl<L: Label, M> By<L, M> {
-    /// The metric of one word.
+    /// The metric for one label value.
     pub fn of(&self, label: L) -> &M {
         &self.cells[label.index()]
     }
@@ -51,12 +51,12 @@ impl<L: Label, M: EncodeMetric + TypedMetric> EncodeMetric for By<L, M> {
     }
 }
 
-/// A metric with two labels whose values are the words of `A` and `B`.
+/// A metric with two labels, whose values are the variants of `A` and `B`.
 #[derive(Debug)]
 pub struct ByTwo<A, B, M>(By<A, By<B, M>>);
 
 impl<A: Label, B: Label, M> ByTwo<A, B, M> {
-    /// The metric of one word of each.
+    /// The metric for one pair of label values.
     pub fn of(&self, first: A, second: B) -> &M {
         self.0.of(first).of(second)
     }
@@ -101,7 +101,7 @@ impl<M: Default> ByThread<M> {
         ByThread { cells: threads.iter().map(|name| (name.clone(), M::default())).collect() }
     }
 
-    /// The metric of the thread with this index; `None` for one that was not announced at the start.
+    /// The metric of the thread with this index; `None` if the thread was not registered at startup.
     pub fn of(&self, thread: usize) -> Option<&M> {
         self.cells.get(thread).map(|(_, metric)| metric)
     }
@@ -127,7 +127,7 @@ impl<M: EncodeMetric + TypedMetric> EncodeMetric for ByThread<M> {
     }
 }
 
-/// Seconds that every thread has a number of its own of; the highest is told.
+/// A gauge of seconds with one value per thread. Only the highest value is exported.
 #[derive(Clone, Debug)]
 pub struct Highest(Arc<[SecondsGauge]>);
 
@@ -136,7 +136,7 @@ impl Highest {
         Highest((0..threads).map(|_| SecondsGauge::default()).collect())
     }
 
-    /// The number of the thread with this index; `None` for one that was not announced at the start.
+    /// The gauge of the thread with this index; `None` if the thread was not registered at startup.
     pub fn of(&self, thread: usize) -> Option<&SecondsGauge> {
         self.0.get(thread)
     }

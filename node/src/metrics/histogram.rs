@@ -1,8 +1,10 @@
-//! How long something takes, and how much something is, in buckets.
+//! Histograms of durations and sizes.
 //!
-//! Invariants: every histogram has twelve bounds, each twice the one before, from a millisecond or a kibibyte on, so that those of
-//! a kind can be added; counting is two additions without a lock, and each scrape sees every bucket at least as large as the
-//! last one did.
+//! Invariants:
+//! - Every histogram has twelve bounds that double from one millisecond or one kibibyte, so histograms of one kind can
+//!   be added.
+//! - An observation is two atomic additions, without a lock.
+//! - A bucket's count never decreases between scrapes.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -14,16 +16,16 @@ use prometheus_client::metrics::{MetricType, TypedMetric};
 
 use super::process::float;
 
-/// Upper bounds of the buckets in milliseconds; beyond the last there is one more. The store counts by the same.
+/// Upper bounds of the buckets in milliseconds, followed by an overflow bucket. The store uses the same bounds.
 pub const BOUNDS_MS: [u64; 12] = COMMIT_BOUNDS_MS;
 
-/// So many observations in each bucket, those beyond the last bound at the end.
+/// The number of observations in each bucket, with the overflow bucket last.
 pub type Counts = [u64; BOUNDS_MS.len() + 1];
 
 const MICROS: u64 = 1_000;
 const KIB: u64 = 1_024;
 
-/// A histogram of times.
+/// A histogram of durations.
 #[derive(Clone, Debug, Default)]
 pub struct Times(Arc<Buckets>);
 
@@ -38,7 +40,7 @@ struct Buckets {
 }
 
 impl Buckets {
-    /// Counts an amount of which `unit` is what the bounds are written in.
+    /// Records `amount`. Each bound is multiplied by `unit` for the comparison.
     fn observe(&self, amount: u64, unit: u64) {
         let bucket = BOUNDS_MS.partition_point(|bound| bound.saturating_mul(unit) < amount);
         self.counts[bucket].fetch_add(1, Ordering::Relaxed);
@@ -49,7 +51,7 @@ impl Buckets {
         self.counts.each_ref().map(|count| count.load(Ordering::Relaxed))
     }
 
-    /// `written` turns an amount into what Prometheus is told.
+    /// Encodes the histogram. `written` converts a raw amount to the exported unit.
     fn encode(
         &self,
         mut encoder: MetricEncoder<'_>,
@@ -64,12 +66,12 @@ impl Buckets {
 }
 
 impl Times {
-    /// Counts one.
+    /// Records one duration.
     pub fn observe(&self, took: Duration) {
         self.0.observe(u64::try_from(took.as_micros()).unwrap_or(u64::MAX), MICROS);
     }
 
-    /// Counts what somebody else counted: so many in each bucket, and how long they took together.
+    /// Adds observations that were counted elsewhere: their bucket counts and their total duration.
     pub fn add(&self, counts: &Counts, took: Duration) {
         self.0.counts.iter().zip(counts).for_each(|(own, more)| {
             own.fetch_add(*more, Ordering::Relaxed);
@@ -77,14 +79,14 @@ impl Times {
         self.0.sum.fetch_add(u64::try_from(took.as_micros()).unwrap_or(u64::MAX), Ordering::Relaxed);
     }
 
-    /// How many took how long.
+    /// The current bucket counts.
     pub fn counts(&self) -> Counts {
         self.0.read()
     }
 }
 
 impl Sizes {
-    /// Counts one.
+    /// Records one size.
     pub fn observe(&self, bytes: usize) {
         self.0.observe(bytes as u64, KIB);
     }

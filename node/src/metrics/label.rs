@@ -1,6 +1,6 @@
-//! The words that labels may hold.
+//! The values of metric labels.
 //!
-//! Invariants: every set is closed; a word never changes once it was released, since dashboards ask for it.
+//! Invariants: every set of values is fixed. A released value never changes, because dashboards query it.
 
 /// A closed set of label values.
 pub trait Label: Copy + 'static {
@@ -10,7 +10,7 @@ pub trait Label: Copy + 'static {
     const ALL: &'static [Self];
     /// Position in `ALL`.
     fn index(self) -> usize;
-    /// The value as written.
+    /// The value as it is exported.
     fn as_str(self) -> &'static str;
 }
 
@@ -61,26 +61,26 @@ label! {
 }
 
 label! {
-    /// Why a connection ended (protocol.md 6).
+    /// Why a connection ended.
     CloseReason as "reason" {
-        TransportClose = "transport_close", "The client went away.";
+        TransportClose = "transport_close", "The client closed the transport.";
         TransportError = "transport_error", "The transport broke or misbehaved.";
         PingTimeout = "ping_timeout", "No pong in time.";
-        ParseError = "parse_error", "Something that is not the protocol.";
-        ClientClose = "client_close", "The client said so.";
-        ServerClose = "server_close", "This node said so.";
+        ParseError = "parse_error", "The client sent an invalid packet.";
+        ClientClose = "client_close", "The client requested the close.";
+        ServerClose = "server_close", "This node closed the connection.";
         ConnectTimeout = "connect_timeout", "No namespace was joined in time.";
-        SlowConsumer = "slow_consumer", "Too much waited for it.";
-        Draining = "draining", "This node stops.";
-        Rebalanced = "rebalanced", "This node has more than its share.";
-        RateLimited = "rate_limited", "Far more than a limit allows.";
-        Unauthorized = "unauthorized", "Its token expired or was revoked.";
-        Overloaded = "overloaded", "Given up because memory is short.";
+        SlowConsumer = "slow_consumer", "Too much data was queued for the client.";
+        Draining = "draining", "This node is shutting down.";
+        Rebalanced = "rebalanced", "Rebalancing moved the client off this node.";
+        RateLimited = "rate_limited", "The client far exceeded a rate limit.";
+        Unauthorized = "unauthorized", "The client's token expired or was revoked.";
+        Overloaded = "overloaded", "The connection was shed under memory pressure.";
     }
 }
 
 label! {
-    /// Why a request was refused before it became a session (protocol.md 5).
+    /// Why a request was refused before it became a session, as an Engine.IO error code.
     HandshakeError as "code" {
         TransportUnknown = "0", "Transport unknown.";
         SessionUnknown = "1", "Session ID unknown.";
@@ -97,12 +97,12 @@ label! {
         Upgraded = "upgraded", "The session moved to the WebSocket.";
         Refused = "refused", "The WebSocket was closed at once.";
         TimedOut = "timed_out", "The probe took too long.";
-        Abandoned = "abandoned", "The candidate closed or misbehaved.";
+        Abandoned = "abandoned", "The upgrading WebSocket closed or broke the protocol.";
     }
 }
 
 label! {
-    /// What a client wanted of a session on another node.
+    /// The kind of request that was forwarded to the node that holds its session.
     ForwardKind as "kind" {
         Poll = "poll", "A polling GET.";
         Post = "post", "A polling POST.";
@@ -111,33 +111,33 @@ label! {
 }
 
 label! {
-    /// What became of a request that was carried to another node.
+    /// The result of a request that was forwarded to another node.
     ForwardResult as "result" {
-        Answered = "answered", "That node answered, whatever it said.";
-        Gone = "gone", "That node, or that life of it, is not there: Session ID unknown.";
-        Busy = "busy", "Too much is carried there already: 503.";
-        Late = "late", "No answer in time: Session ID unknown.";
-        Lost = "lost", "The link broke, or that node does not know it: Session ID unknown.";
-        Abandoned = "abandoned", "The client left, or its own body was refused.";
+        Answered = "answered", "The other node responded, with any status.";
+        Gone = "gone", "The node, or that incarnation of it, is gone: Session ID unknown.";
+        Busy = "busy", "Too many requests are already forwarded to that node: 503.";
+        Late = "late", "No response in time: Session ID unknown.";
+        Lost = "lost", "The link broke, or that node does not know the request: Session ID unknown.";
+        Abandoned = "abandoned", "The client disconnected, or its request body was refused.";
     }
 }
 
 label! {
-    /// Type of a Socket.IO packet (protocol.md 7).
+    /// Type of a received Socket.IO packet.
     PacketType as "type" {
         Connect = "connect", "CONNECT.";
         Disconnect = "disconnect", "DISCONNECT.";
         Event = "event", "EVENT and BINARY_EVENT.";
         Ack = "ack", "ACK and BINARY_ACK.";
-        Invalid = "invalid", "Anything that closed its connection.";
+        Invalid = "invalid", "An invalid packet, which closed its connection.";
     }
 }
 
 label! {
     /// Type of a Socket.IO packet that this node sends.
     Sent as "type" {
-        Connect = "connect", "CONNECT: a client is in.";
-        ConnectError = "connect_error", "CONNECT_ERROR: it is not.";
+        Connect = "connect", "CONNECT: the client was admitted.";
+        ConnectError = "connect_error", "CONNECT_ERROR: the client was refused.";
         Disconnect = "disconnect", "DISCONNECT.";
         Event = "event", "EVENT and BINARY_EVENT.";
         Ack = "ack", "ACK and BINARY_ACK.";
@@ -149,14 +149,14 @@ label! {
     Source as "source" {
         Client = "client", "A socket of this node.";
         Api = "api", "The HTTP API of this node.";
-        Program = "program", "The program that embeds this node, in nobody's name.";
+        Program = "program", "The program that embeds this node, without a socket.";
         Mesh = "mesh", "Another node, because this one owns the room.";
-        Redis = "redis", "Somebody behind Redis, over the bridge.";
+        Redis = "redis", "A Redis publisher, through the bridge.";
     }
 }
 
 label! {
-    /// Why something was refused.
+    /// Why a request, connection or event was refused.
     RejectReason as "reason" {
         Connections = "connections", "`limits.connections` is reached.";
         Memory = "memory", "The process is close to `limits.memory_bytes`.";
@@ -188,138 +188,138 @@ label! {
         Overloaded = "overloaded", "An internal queue is full, or the process is close to `limits.memory_bytes`.";
         StorageFull = "storage_full", "The disk or `store.max_bytes` is full.";
         NoQuorum = "no_quorum", "This side of a partition is read-only (`cluster.minority`).";
-        Timeout = "timeout", "No answer from the owner in time.";
+        Timeout = "timeout", "The room's owner did not reply in time.";
         Backend = "backend_error", "The hook at `backend.url` failed or exceeded `backend.timeout`.";
-        Program = "program", "The embedding program, for reasons of its own.";
+        Program = "program", "The embedding program's handler refused it.";
         Unhandled = "unhandled_event", "No handler, hook (`backend.hooks`) or relay handles the event.";
-        Draining = "draining", "This node stops.";
+        Draining = "draining", "This node is shutting down.";
     }
 }
 
 label! {
-    /// What became of a token that a client showed.
+    /// The result of verifying a client's token.
     TokenResult as "result" {
-        Accepted = "accepted", "It names a user.";
-        Expired = "expired", "It was good once.";
-        Revoked = "revoked", "It would be good, and was revoked.";
-        Signature = "signature", "No key that is known here signed it.";
-        Invalid = "invalid", "It is malformed, or not for here and now.";
+        Accepted = "accepted", "The token is valid.";
+        Expired = "expired", "The token has expired.";
+        Revoked = "revoked", "The token is valid but was revoked.";
+        Signature = "signature", "No known key signed the token.";
+        Invalid = "invalid", "The token is malformed, or its claims are not valid here or now.";
     }
 }
 
 label! {
-    /// What became of a client that came back with the id of a session.
+    /// The result of an attempt to recover a session.
     RecoveryResult as "result" {
-        Recovered = "recovered", "It has its session, and everything that it missed.";
-        Unknown = "unknown", "No record: its copies died, or the session is long over.";
+        Recovered = "recovered", "The session was recovered with all missed events.";
+        Unknown = "unknown", "No recovery record exists: its replicas were lost, or the session ended long ago.";
         Ended = "ended", "The session was ended on purpose, by either side.";
-        Expired = "expired", "Its connection ended longer ago than the window.";
+        Expired = "expired", "The connection ended before the recovery window.";
         Taken = "taken", "Another client claimed the session later.";
-        OtherUser = "other_user", "The session is another user's.";
-        Unfenced = "unfenced", "It was on the way into a room when its node died.";
-        Lineage = "lineage", "The history of one of its rooms does not go on from where it was.";
-        NotRetained = "not_retained", "What it missed in one of its rooms is not retained any more, or more than a room tells at once.";
-        TooMuch = "too_much", "It missed more than a session is given.";
-        TooManyRooms = "too_many_rooms", "It is in more rooms than a session can come back to.";
-        BadToken = "bad_token", "Its offset is none that this cluster gave out.";
-        Unreachable = "unreachable", "Whoever holds the record or a room did not answer in time.";
+        OtherUser = "other_user", "The session belongs to another user.";
+        Unfenced = "unfenced", "The socket was joining a room when its node failed.";
+        Lineage = "lineage", "One of the session's rooms has a new epoch, so its history does not continue.";
+        NotRetained = "not_retained", "The missed events of a room are no longer retained, or exceed the limit per room.";
+        TooMuch = "too_much", "The missed events exceed the limit per session.";
+        TooManyRooms = "too_many_rooms", "The session is in too many rooms to be recovered.";
+        BadToken = "bad_token", "The client's recovery offset was not issued by this cluster.";
+        Unreachable = "unreachable", "The node that holds the record or a room did not reply in time.";
     }
 }
 
 label! {
-    /// What a client that joined a room was given of what was said before.
+    /// The history that was replayed to a client that joined a room.
     Replay as "result" {
-        Recovered = "recovered", "All that came after the position that it showed.";
-        Incomplete = "incomplete", "The newest, since something after its position is not there any more.";
-        Newest = "newest", "The newest: it showed no position.";
+        Recovered = "recovered", "All messages after the client's position.";
+        Incomplete = "incomplete", "The newest messages, because some after the client's position are no longer retained.";
+        Newest = "newest", "The newest messages, because the client sent no position.";
     }
 }
 
 label! {
-    /// What became of a call of the HTTP API.
+    /// The result of an HTTP API request.
     ApiResult as "result" {
-        Answered = "answered", "It had its effect.";
-        Refused = "refused", "The caller has to change something: the key, the call, or its rate.";
-        Failed = "failed", "The cluster could not, or not in time.";
+        Answered = "answered", "The request succeeded.";
+        Refused = "refused", "The request was refused because of its key, its content or its rate.";
+        Failed = "failed", "The cluster failed or timed out.";
     }
 }
 
 label! {
-    /// What became of a changed certificate or key.
+    /// The result of reloading a certificate, a key or the configuration.
     ReloadResult as "result" {
-        Replaced = "replaced", "New handshakes use it.";
-        Refused = "refused", "It cannot serve; the old one goes on.";
+        Replaced = "replaced", "The new version is in use.";
+        Refused = "refused", "The new version is unusable, and the previous one stays in use.";
     }
 }
 
 label! {
-    /// What the application behind the gateway is asked about.
+    /// A hook that the node calls on the backend.
     Hook as "hook" {
-        Connect = "connect", "A client wants to enter a namespace.";
-        Join = "join", "A client wants to join a room.";
-        Publish = "publish", "A client wants to publish.";
-        Event = "event", "An event that is not built in.";
-        Refresh = "refresh", "A client shows that it still is who it was.";
+        Connect = "connect", "A client connects to a namespace.";
+        Join = "join", "A client requests to join a room.";
+        Publish = "publish", "A client requests to publish.";
+        Event = "event", "A client sends an event that is not built in.";
+        Refresh = "refresh", "A client refreshes its credentials.";
     }
 }
 
 label! {
-    /// What came of a question to it.
+    /// The result of a hook call.
     HookResult as "result" {
-        Answered = "answered", "It said yes, or did what there was to do.";
-        Refused = "refused", "It said no.";
-        Timeout = "timeout", "No answer in time.";
-        Unreachable = "unreachable", "No connection.";
-        BadAnswer = "bad_answer", "An answer that cannot be used: its status, its size, its words.";
-        Spared = "spared", "Not asked, since it did not answer others.";
-        Overloaded = "overloaded", "Not asked, since too much waits for it.";
+        Answered = "answered", "The backend allowed or handled the request.";
+        Refused = "refused", "The backend refused the request.";
+        Timeout = "timeout", "The backend did not respond in time.";
+        Unreachable = "unreachable", "The connection to the backend failed.";
+        BadAnswer = "bad_answer", "The response has an unusable status, size or body.";
+        Spared = "spared", "The call was not sent, because the circuit breaker is open.";
+        Overloaded = "overloaded", "The call was not sent, because too many calls are waiting.";
     }
 }
 
 label! {
-    /// What the application is told of.
+    /// The type of a webhook event.
     Webhook as "type" {
-        Connected = "socket.connected", "A client entered a namespace, or came back to its session there.";
-        Disconnected = "socket.disconnected", "It is gone.";
-        Occupied = "room.occupied", "Somebody is in a room where nobody was, on any node.";
-        Vacated = "room.vacated", "Nobody is in it any more.";
-        Joined = "member.joined", "A socket is in a room.";
-        Left = "member.left", "It is not any more.";
+        Connected = "socket.connected", "A client connected to a namespace or recovered its session there.";
+        Disconnected = "socket.disconnected", "A socket disconnected.";
+        Occupied = "room.occupied", "A room got its first member in the cluster.";
+        Vacated = "room.vacated", "A room lost its last member in the cluster.";
+        Joined = "member.joined", "A socket joined a room.";
+        Left = "member.left", "A socket left a room.";
         Published = "message.published", "A room has a new message in its history.";
     }
 }
 
 label! {
-    /// What became of an event that the application is told of.
+    /// The delivery result of a webhook event.
     WebhookResult as "result" {
-        Delivered = "delivered", "The application has it.";
-        Failed = "failed", "An attempt that was in vain; there will be another.";
-        Lost = "lost", "There was no room for it.";
+        Delivered = "delivered", "The backend accepted the event.";
+        Failed = "failed", "A delivery attempt failed and will be retried.";
+        Lost = "lost", "The event was dropped because the queue was full.";
     }
 }
 
 label! {
-    /// Why an event was given up.
+    /// Why an event was dropped.
     DropReason as "reason" {
         Volatile = "volatile", "A volatile event was skipped for a client that is behind by half of `limits.queue_bytes`.";
-        Unreached = "unreached", "A volatile event for a node to which there is no link, or no room to spare in its lane.";
+        Unreached = "unreached", "A volatile event was skipped for a node that has no link or no spare space in its lane.";
         SlowConsumer = "slow_consumer", "A connection was closed because it fell behind by more than `limits.queue_bytes`.";
         Mailbox = "mailbox", "The mailbox of a thread is full.";
         Mesh = "mesh", "The lane to a node is full or gone.";
         Store = "store", "The store's queue is full.";
-        Duplicate = "duplicate", "Seen before.";
+        Duplicate = "duplicate", "The event was a duplicate.";
     }
 }
 
 label! {
-    /// Why a message between Redis and this cluster was given up.
+    /// Why a message between Redis and this cluster was dropped.
     BridgeDrop as "reason" {
-        Malformed = "malformed", "From Redis: nothing that servers, emitters or plain channels say.";
+        Malformed = "malformed", "From Redis: not a valid adapter, emitter or plain channel message.";
         TooLarge = "too_large", "From Redis: larger than a client may send.";
         Forbidden = "forbidden", "From Redis: a namespace, a name or a command that is not allowed.";
-        Refused = "refused", "Its room did not take it, or Redis did not.";
-        Queue = "queue", "To Redis: the oldest of too much that waited.";
-        Unanswered = "unanswered", "To Redis: sent when the connection broke, and not again.";
+        Refused = "refused", "The room or Redis refused the message.";
+        Queue = "queue", "To Redis: the oldest message of a full queue.";
+        Unanswered = "unanswered", "To Redis: in flight when the connection broke, and not retried.";
     }
 }
 

@@ -1,6 +1,6 @@
-//! What the kernel knows about this process, read at each scrape, under the names every Prometheus client uses.
+//! The standard Prometheus `process_*` metrics, read from the kernel at each scrape.
 //!
-//! Invariants: a number that cannot be read is left out, never invented; reading takes no lock of ours.
+//! Invariants: a value that cannot be read is omitted. Reading takes none of the node's locks.
 
 use procfs::process::LimitValue;
 use prometheus_client::collector::Collector;
@@ -12,7 +12,7 @@ use prometheus_client::metrics::gauge::ConstGauge;
 #[derive(Debug)]
 pub(super) struct Process;
 
-/// One reading.
+/// One sample of the process's statistics.
 pub(crate) struct Reading {
     /// Processor time in milliseconds.
     pub(crate) cpu_ms: u64,
@@ -43,13 +43,14 @@ pub(crate) fn read() -> procfs::ProcResult<Reading> {
     })
 }
 
-/// Datagrams to this port that the kernel threw away, of the network that this process sees. 0 if it does not say.
+/// The number of datagrams to this port that the kernel dropped, in this network namespace; 0 if unavailable.
 pub(crate) fn udp_drops(port: u16) -> u64 {
     let tables = ["/proc/thread-self/net/udp", "/proc/thread-self/net/udp6"];
     tables.iter().filter_map(|table| std::fs::read_to_string(table).ok()).map(|table| drops(&table, port)).sum()
 }
 
-/// The second word of a line is the address, in hexadecimal digits, and the last one what was thrown away.
+/// Sums the drops for `port` in a `/proc/net/udp` table. The second field is the local address in hexadecimal, and the
+/// last is the drop count.
 fn drops(table: &str, port: u16) -> u64 {
     let sockets = table.lines().filter_map(|line| {
         let mut words = line.split_whitespace();
@@ -60,7 +61,7 @@ fn drops(table: &str, port: u16) -> u64 {
     sockets.sum()
 }
 
-#[expect(clippy::cast_precision_loss, reason = "what is counted here stays far below 2^53")]
+#[expect(clippy::cast_precision_loss, reason = "these counts stay far below 2^53")]
 pub(super) fn float(number: u64) -> f64 {
     number as f64
 }

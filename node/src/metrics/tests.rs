@@ -1,4 +1,4 @@
-//! Tests of the metrics' text: what a scraper and a person with a dashboard rely on.
+//! Tests of the exposition text that scrapers and dashboards rely on.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -11,7 +11,7 @@ fn metrics() -> Metrics {
 /// A sample: name, labels, value.
 type Sample = (String, BTreeMap<String, String>, f64);
 
-/// Reads the Prometheus text format strictly enough to notice what a scraper would refuse.
+/// Parses the Prometheus text format strictly enough to detect what a scraper would refuse.
 fn parse(text: &str) -> (BTreeMap<String, String>, BTreeSet<String>, Vec<Sample>) {
     let (mut types, mut helps, mut samples) = (BTreeMap::new(), BTreeSet::new(), Vec::new());
     for line in text.lines() {
@@ -34,7 +34,7 @@ fn parse(text: &str) -> (BTreeMap<String, String>, BTreeSet<String>, Vec<Sample>
     (types, helps, samples)
 }
 
-/// The metric that a sample belongs to: those of a histogram have names of their own.
+/// The metric family of a sample. Histogram samples have a suffix.
 fn family<'a>(sample: &'a str, types: &BTreeMap<String, String>) -> &'a str {
     let parts = ["_bucket", "_sum", "_count"].into_iter().filter_map(|part| sample.strip_suffix(part));
     let mut histograms = parts.filter(|name| types.get(*name).is_some_and(|kind| kind == "histogram"));

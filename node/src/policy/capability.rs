@@ -1,7 +1,7 @@
-//! What a token lets its client do, besides what the configuration lets everybody do.
+//! Capabilities: permissions that a token grants in addition to those of the configuration.
 //!
-//! Invariants: a capability adds and never takes away; a room that is somebody else's own is named by a pattern that itself
-//! begins with `user:`, as in the configuration.
+//! Invariants: a capability only allows and never denies. As in the configuration, another user's room is matched only
+//! by a pattern that itself begins with `user:`.
 
 use serde::Deserialize;
 
@@ -11,7 +11,7 @@ use crate::{
     util::envelope::Name,
 };
 
-/// Rooms, and what may be done in them.
+/// A pattern of rooms, and the actions allowed in them.
 #[derive(Debug, Deserialize)]
 #[serde(from = "Written")]
 pub struct Capability {
@@ -20,7 +20,7 @@ pub struct Capability {
     allow: Vec<Action>,
 }
 
-/// As a token writes it.
+/// A capability as it appears in a token.
 #[derive(Deserialize)]
 struct Written {
     rooms: Name,
@@ -34,17 +34,17 @@ impl From<Written> for Capability {
 }
 
 impl Capability {
-    /// To join the room of this very name.
+    /// A capability to join exactly this room.
     pub(crate) fn to_join(room: &str) -> Capability {
         Capability { rooms: room.to_owned(), pattern: Pattern::literal(room), allow: vec![Action::Join] }
     }
 
-    /// The rooms, as they were written.
+    /// The room pattern as written in the token.
     pub(super) fn rooms(&self) -> &str {
         &self.rooms
     }
 
-    /// Whether it lets `user` do this. The room is `foreign` if it is another user's own.
+    /// Whether the capability allows `user` this action. `foreign` means that the room is another user's own room.
     pub(super) fn allows(&self, room: &str, foreign: bool, action: Action, user: Option<&str>) -> bool {
         self.allow.contains(&action)
             && (!foreign || self.rooms.starts_with(USER_ROOM))

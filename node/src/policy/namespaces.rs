@@ -43,7 +43,7 @@ impl Occupancy {
         true
     }
 
-    /// Counts one socket less. The last one frees the namespace's place.
+    /// Counts one socket less. After the last one, the namespace no longer counts against `max_names`.
     pub(super) fn leave(&self, name: &str) {
         let mut counts = self.lock();
         let Some(occupied) = counts.namespaces.get_mut(name) else { return };

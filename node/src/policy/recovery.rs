@@ -2,14 +2,14 @@
 
 use std::time::Duration;
 
-/// Frames of a record's room that are kept: the newest record, and who claimed it since.
+/// The number of frames retained in a record room: enough for the newest record and the claims since.
 pub(crate) const RECORDS_KEPT: usize = 16;
-/// How long a record is kept that is not written again. A live one is, more than twice in that time.
+/// How long a record is retained after its last write. A live session rewrites it more than twice in that time.
 pub(crate) const RECORD_TTL: Duration = Duration::from_secs(600);
-/// Missed messages that are given at most to a session that comes back.
+/// Maximum number of missed messages that a recovery replays.
 pub(crate) const MISSED_MAX: u32 = 5_000;
 
-/// What the key of a record's room has in front of the session's private id: no client can say it.
+/// The prefix of a record room's name, followed by the session's private id. Clients cannot use it in a room name.
 pub(crate) const RECORDS: char = '\u{2}';
 
 /// Whether a room holds the record of a session.

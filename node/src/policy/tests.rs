@@ -1,4 +1,4 @@
-//! What rules decide, as a table, and what no set of rules may ever decide.
+//! Tests of authorization: a table of decisions, and properties that hold for any set of rules.
 
 use proptest::prelude::*;
 
@@ -46,7 +46,7 @@ fn the_most_specific_rule_that_says_something_decides() {
     use Action::{Broadcast, History, Join, Presence, Publish};
     use Denied::{Forbidden, NotMember, Unauthorized};
     let room = Rule::Room;
-    // Who ("-" = anonymous, "+" = member), what, room, decision, rule.
+    // Subject ("-" = anonymous, "+" = member), action, room, decision, rule.
     let table: [(_, _, _, _, Rule<'_>); 30] = [
         ("-", Join, "lobby", Ok(()), Rule::Namespace),
         ("-", Publish, "lobby", Err(NotMember), Rule::Namespace),
@@ -108,12 +108,16 @@ fn a_capability_adds_and_takes_nothing_away() {
     assert_eq!(decided("staff:1", Action::Publish), (Err(Denied::NotMember), Rule::Namespace));
     assert_eq!(decided("in:ada", Action::Publish), (Ok(()), Rule::Token("in:{user}")));
     assert_eq!(decided("in:bob", Action::Publish), (Err(Denied::NotMember), Rule::Namespace));
-    assert_eq!(decided("lobby", Action::Join), (Ok(()), Rule::Namespace), "what everybody may needs no capability");
+    assert_eq!(
+        decided("lobby", Action::Join),
+        (Ok(()), Rule::Namespace),
+        "an action that is open to all needs no capability"
+    );
     assert_eq!(decided("user:bob", Action::Publish), (Ok(()), Rule::Token("user:b*")));
     assert_eq!(
         decided("user:bob", Action::Presence),
         (Err(Denied::Forbidden), Rule::Owner),
-        "`*` is no user's own room"
+        "`*` does not match another user's own room"
     );
     assert_eq!(decided("x", Action::Broadcast), (Err(Denied::Forbidden), Rule::Namespace));
     let stars = Capability::to_join("a*");
@@ -177,14 +181,14 @@ proptest! {
         let decide = |room: &str, who: Subject<'_>| policy.decide("/", room, Action::Publish, who);
         let nobody = Subject { member, ..Subject::default() };
         let named = Subject { user: Some(&user), ..nobody };
-        // Signing in never takes anything away, and being a member neither.
+        // Signing in or being a member never removes a permission.
         if decide(&room, nobody).is_ok() {
             prop_assert_eq!(decide(&room, named), Ok(()));
         }
         if decide(&room, Subject { member: false, ..named }).is_ok() {
             prop_assert_eq!(decide(&room, Subject { member: true, ..named }), Ok(()));
         }
-        // `not_member` is said to those only whom membership would help, `unauthorized` only to the anonymous.
+        // `not_member` is returned only if membership would help, and `unauthorized` only to anonymous clients.
         match decide(&room, named) {
             Err(Denied::NotMember) => {
                 prop_assert!(!member);
@@ -192,7 +196,7 @@ proptest! {
             }
             denied => prop_assert_ne!(denied, Err(Denied::Unauthorized)),
         }
-        // None of these patterns begins with `user:`: a user's room is the user's.
+        // None of these patterns begins with `user:`, so none opens a user's own room to others.
         let own = format!("user:{user}");
         prop_assert_eq!(decide(&own, Subject { user: Some("somebody else"), ..nobody }), Err(Denied::Forbidden));
         prop_assert_eq!(decide(&own, nobody), Err(Denied::Forbidden));

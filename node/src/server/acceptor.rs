@@ -1,9 +1,10 @@
-//! The door of the client port: sockets accepted, introduced if a balancer speaks for them, the TLS handshake if there is one,
-//! refusals before a request is read.
+//! The accept loop of the client port: connection limits, the optional PROXY protocol header and the TLS handshake.
 //!
-//! Invariants: running out of descriptors pauses the loop and ends nothing, and the last ones are not for clients: the store,
-//! the admin port and the certificate need some too; a handshake is bounded in time, and so is the
-//! number of those under way; whoever is sent away is told why, as long as that costs little (`REFUSALS_MAX`).
+//! Invariants:
+//! - Running out of file descriptors pauses the loop but does not end it. The last descriptors are reserved for the
+//!   store, the admin port and certificate reloads.
+//! - TLS handshakes are limited in duration and in number.
+//! - A refused client receives the reason, as long as that is cheap (`REFUSALS_MAX`).
 
 use std::{
     cell::Cell,
@@ -33,32 +34,33 @@ use crate::{
     util::{clock, proxy_protocol},
 };
 
-/// Pause after the system refused a connection, so that the loop does not spin while descriptors are short.
+/// The pause after `accept` fails, so that the loop does not spin while file descriptors are exhausted.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(50);
-/// Descriptors that are not for clients, and their share where there are few.
+/// The most file descriptors reserved for the node itself. Under a low limit, one in `RESERVE_SHARE` is reserved.
 const RESERVE_MAX: u64 = 64;
 const RESERVE_SHARE: u64 = 8;
-/// Clients of one shard that are told that descriptors are short: each holds one of the reserve meanwhile.
+/// The most concurrent "out of descriptors" responses per shard. Each one holds a reserved descriptor.
 const TOLD_MAX: usize = 2;
-/// How often the log says so.
+/// The minimum interval between warnings about exhausted file descriptors.
 const SAY_EVERY: Duration = Duration::from_secs(10);
-/// TLS handshakes of one shard under way; each holds some 20 KiB.
+/// The most concurrent TLS handshakes per shard. Each one holds about 20 KiB.
 const HANDSHAKES_MAX: usize = 1_024;
 /// The first byte of every TLS handshake (RFC 8446, 5.1).
 const TLS_HANDSHAKE: u8 = 22;
-/// Refusals of one shard being told; beyond it sockets are closed without a word.
+/// The most concurrent refusal responses per shard. Further refused sockets are closed without a response.
 const REFUSALS_MAX: usize = 128;
-/// How long somebody who is sent away may take to hear it.
+/// How long a refused client has to read the response.
 const REFUSAL_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// What is under way at one shard's door.
+/// The state of one shard's accept loop.
 struct Door {
     port: Arc<ClientPort>,
     handshakes: Cell<usize>,
     refusals: Cell<usize>,
-    /// Descriptors from this one on are not for clients. The kernel gives the lowest that is free.
+    /// The first file descriptor number that is reserved for the node. The kernel always assigns the lowest free
+    /// number.
     reserve: u64,
-    /// When the log last said that descriptors are short.
+    /// When the last warning about exhausted file descriptors was logged.
     said: Cell<Option<Instant>>,
 }
 
@@ -72,16 +74,19 @@ impl Door {
     fn say(&self, why: &str, now: Instant) {
         if self.said.get().is_none_or(|said| now.saturating_duration_since(said) >= SAY_EVERY) {
             self.said.set(Some(now));
-            tracing::warn!(why, "descriptors are short: clients are refused; raise the limit of open files");
+            tracing::warn!(
+                why,
+                "file descriptors are running out, so clients are refused; raise the limit of open files"
+            );
         }
     }
 }
 
-/// One of several that are counted, for as long as it lives.
+/// A guard that holds one unit of a counter until it is dropped.
 struct Counted<'a>(&'a Cell<usize>);
 
 impl<'a> Counted<'a> {
-    /// One more, unless there are `max`.
+    /// Increments `count`, or returns `None` if it has reached `max`.
     fn one_of(max: usize, count: &'a Cell<usize>) -> Option<Counted<'a>> {
         (count.get() < max).then(|| {
             count.set(count.get() + 1);
@@ -96,8 +101,8 @@ impl Drop for Counted<'_> {
     }
 }
 
-/// Accepts until the shard ends. A node that stops lets sockets in: sessions that it still has, or carries, need them, and
-/// whoever wants a new one is told why not.
+/// Accepts connections until the shard stops. This continues during graceful shutdown, because remaining local and
+/// forwarded sessions need connections, and new clients must receive the reason for their refusal.
 pub(crate) async fn accept(shard: Rc<Shard>, port: Arc<ClientPort>, listener: TcpListener) {
     let door = Rc::new(Door::new(port));
     loop {
@@ -122,7 +127,7 @@ fn welcome(shard: &Rc<Shard>, door: &Rc<Door>, tcp: TcpStream, peer: IpAddr) {
     let (at, door) = (shard.clone(), door.clone());
     if u64::try_from(tcp.as_raw_fd()).is_ok_and(|descriptor| descriptor >= door.reserve) {
         shard.context().metrics.rejected.of(RejectReason::Descriptors).inc();
-        door.say("the rest is for the node itself", clock::now());
+        door.say("the remaining descriptors are reserved for the node", clock::now());
         return shard.spawn(async move { refuse(&door, TOLD_MAX, tcp, NoPlace::Descriptors).await });
     }
     let Some((tcp, visitor)) = receive(shard, &door, tcp, peer) else { return };
@@ -133,7 +138,7 @@ fn welcome(shard: &Rc<Shard>, door: &Rc<Door>, tcp: TcpStream, peer: IpAddr) {
         match Box::pin(introduce(&at, &door, tcp, peer)).await {
             Some((tcp, address)) if address == peer => host(&at, &door, tcp, peer, visitor),
             Some((tcp, address)) => {
-                // The balancer's place is not its client's.
+                // Take a separate permit for the client's address; the first permit was for the load balancer's.
                 if let Some((tcp, visitor)) = receive(&at, &door, tcp, address) {
                     host(&at, &door, tcp, address, visitor);
                 }
@@ -143,7 +148,7 @@ fn welcome(shard: &Rc<Shard>, door: &Rc<Door>, tcp: TcpStream, peer: IpAddr) {
     });
 }
 
-/// Takes a place for a socket; without one it is sent away.
+/// Acquires a connection permit for a socket, or refuses the socket.
 fn receive(shard: &Rc<Shard>, door: &Rc<Door>, tcp: TcpStream, address: IpAddr) -> Option<(TcpStream, Visitor)> {
     match shard.context().permits.receive(address, clock::now()) {
         Ok(visitor) => Some((tcp, visitor)),
@@ -156,13 +161,13 @@ fn receive(shard: &Rc<Shard>, door: &Rc<Door>, tcp: TcpStream, address: IpAddr) 
     }
 }
 
-/// Hears whom a connection is from; `None` if it is over.
+/// Reads the PROXY protocol header and returns the client's address. `None` if the connection was closed or refused.
 async fn introduce(shard: &Shard, door: &Door, mut tcp: TcpStream, peer: IpAddr) -> Option<(TcpStream, IpAddr)> {
     let settings = shard.context().settings().clone();
     let trusted = settings.config.server.trusted_proxies.contains(peer);
     let why = match proxy_protocol::hear(&mut tcp, peer, trusted, settings.config.limits.header_timeout).await {
         Ok(address) => return Some((tcp, address)),
-        // A balancer that looks whether the port is open.
+        // A load balancer's TCP health check.
         Err(proxy_protocol::Refused::Gone) => return None,
         Err(why) => why,
     };
@@ -174,7 +179,7 @@ async fn introduce(shard: &Shard, door: &Door, mut tcp: TcpStream, peer: IpAddr)
     None
 }
 
-/// Serves a socket until it ends, or is a WebSocket.
+/// Serves HTTP on a socket until it closes or is upgraded to a WebSocket.
 fn host(shard: &Rc<Shard>, door: &Rc<Door>, tcp: TcpStream, address: IpAddr, visitor: Visitor) {
     let (at, door) = (shard.clone(), door.clone());
     if door.port.tls.is_none() {
@@ -193,29 +198,30 @@ fn host(shard: &Rc<Shard>, door: &Rc<Door>, tcp: TcpStream, address: IpAddr, vis
     });
 }
 
-/// Waits a little for a request to begin; how long. HTTP takes many times the memory of a WebSocket, and the allocator keeps what
-/// a crowd took at once: one whose request is there needs it only for a moment.
+/// Waits briefly for the first bytes of a request and returns the time waited. HTTP state takes many times the memory
+/// of a WebSocket, and the allocator retains its peak, so that state is only created once the request can be handled at
+/// once.
 async fn first_bytes(shard: &Shard, tcp: &TcpStream) -> Duration {
     let (patience, begin) = (shard.context().settings().config.limits.header_timeout / 10, clock::now());
     let _ = timeout(patience, tcp.readable()).await;
     clock::now().saturating_duration_since(begin).min(patience)
 }
 
-/// How long the kernel tries to get something to a client: never less than the heartbeat waits.
+/// The TCP user timeout for client sockets. It is never shorter than the heartbeat timeout.
 fn patience(context: &Context) -> Duration {
     let settings = context.settings();
     settings.config.limits.lag_timeout.max(settings.config.socketio.ping_timeout)
 }
 
-/// Options of a client's socket. That one of them cannot be set is no reason to send a client away. Whoever takes nothing of
-/// what is written to it for as long as `patience`, an answer or a WebSocket, is ended by the kernel.
+/// Sets the options of a client socket, ignoring failures. The kernel closes the connection if the client accepts no
+/// data for `user_timeout`, whether of an HTTP response or of a WebSocket.
 fn prepare(tcp: &TcpStream, patience: Duration) {
     let _ = tcp.set_nodelay(true);
     limit_unsent(tcp);
     let _ = SockRef::from(tcp).set_tcp_user_timeout(Some(patience));
 }
 
-/// The TLS handshake, if the client makes one in time.
+/// Performs the TLS handshake. `None` if it fails, times out or exceeds the concurrency limit.
 async fn shake_hands(shard: &Shard, door: &Door, tls: &Tls, tcp: TcpStream) -> Option<TlsStream<TcpStream>> {
     let reject = || shard.context().metrics.rejected.of(RejectReason::Tls).inc();
     let Some(_counted) = Counted::one_of(HANDSHAKES_MAX, &door.handshakes) else {
@@ -237,20 +243,21 @@ async fn shake_hands(shard: &Shard, door: &Door, tls: &Tls, tcp: TcpStream) -> O
             tell(door, tcp, (400, "this port speaks TLS: use https:// or wss://\n")).await;
         }
         Ok(Err(error)) => tracing::debug!(%error, "a TLS handshake failed"),
-        Err(_) => tracing::debug!("a TLS handshake took too long"),
+        Err(_) => tracing::debug!("a TLS handshake timed out"),
     }
     reject();
     None
 }
 
-/// Sends somebody away, and says why unless `max` others are being told or the port is for TLS, where that costs a handshake.
+/// Refuses a connection. The reason is sent unless `max` refusals are in progress or the port uses TLS, where a
+/// response would cost a handshake.
 async fn refuse(door: &Door, max: usize, tcp: TcpStream, why: NoPlace) {
     if door.port.tls.is_none() && door.refusals.get() < max {
         tell(door, tcp, why.answer()).await;
     }
 }
 
-/// Answers whatever the client is about to ask, and closes.
+/// Writes an HTTP error response without waiting for the request, then closes the connection.
 async fn tell(door: &Door, mut tcp: TcpStream, (status, why): (u16, &str)) {
     let Some(_counted) = Counted::one_of(REFUSALS_MAX, &door.refusals) else { return };
     let status = StatusCode::from_u16(status).unwrap_or(StatusCode::BAD_REQUEST);
@@ -262,12 +269,12 @@ async fn tell(door: &Door, mut tcp: TcpStream, (status, why): (u16, &str)) {
     let told = timeout(REFUSAL_TIMEOUT, async {
         tcp.write_all(answer.as_bytes()).await?;
         tcp.shutdown().await?;
-        // Closing over bytes that nobody read would make the kernel take the answer back.
+        // Closing with unread input would reset the connection and could discard the response.
         let mut unread = [0; 1_024];
         while tokio::io::AsyncReadExt::read(&mut tcp, &mut unread).await? > 0 {}
         io::Result::Ok(())
     });
-    // Whoever does not listen has missed it.
+    // Best effort: a client that does not read in time misses the response.
     let _ = told.await;
 }
 

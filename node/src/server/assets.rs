@@ -1,9 +1,9 @@
 //! Files that the client port serves from memory: the stock Socket.IO client and the demo page.
 //!
 //! Invariants:
-//! - Everything is compressed and tagged once, at the start; a request costs a map look-up and two cheap clones.
-//! - A strong tag names one representation: the compressed one has its own.
-//! - Pages may load nothing from elsewhere; only the demo may connect to other ports of this machine.
+//! - Files are compressed and given ETags once, at startup. A request costs a map lookup and two cheap clones.
+//! - A strong ETag identifies one representation, so the compressed file has its own.
+//! - Pages may load nothing from other origins. Only the demo may connect to other ports of this machine.
 
 use std::collections::BTreeMap;
 use std::io::Write;
@@ -15,7 +15,7 @@ use http::header::{self, HeaderName};
 use http::{HeaderMap, HeaderValue, Response, StatusCode};
 use xxhash_rust::xxh3::xxh3_128;
 
-/// What is served.
+/// Selects the files to serve and their paths.
 #[derive(Clone, Debug)]
 pub struct Options<'a> {
     /// Path of the Socket.IO endpoint, `/socket.io/`.
@@ -28,7 +28,7 @@ pub struct Options<'a> {
     pub demo: bool,
 }
 
-/// The files, by path.
+/// The served files, by path.
 #[derive(Debug)]
 pub struct Assets {
     files: BTreeMap<String, File>,
@@ -60,24 +60,25 @@ const CLIENT: [(&str, &[u8]); 4] = [
     ("socket.io.msgpack.min.js", include_bytes!("../../assets/client/socket.io.msgpack.min.js")),
 ];
 
-/// What the demo page loads.
+/// The files that the demo page loads.
 const DEMO: [(&str, &str, &[u8]); 3] = [
     ("/demo/app.js", SCRIPT, include_bytes!("../../assets/demo/app.js")),
     ("/demo/icon.svg", ICON, include_bytes!("../../assets/demo/icon.svg")),
     ("/demo/style.css", STYLE, include_bytes!("../../assets/demo/style.css")),
 ];
 
-/// The files have no version in their names: a copy may be kept, but must be asked about before it is used.
+/// The file names carry no version, so a cached copy must be revalidated before use.
 const CACHE: HeaderValue = HeaderValue::from_static("public, max-age=0, must-revalidate");
 
-/// `starling dev` puts nodes on other ports of this machine; the page may move between them and nowhere else.
+/// The demo page's content security policy. It allows connections to loopback ports, where `starling dev` runs its
+/// nodes.
 const POLICY: HeaderValue = HeaderValue::from_static(
     "default-src 'self'; connect-src 'self' http://127.0.0.1:* ws://127.0.0.1:* http://localhost:* ws://localhost:*; \
      base-uri 'none'; form-action 'none'; frame-ancestors 'self'",
 );
 
 impl Assets {
-    /// Compresses and tags what `options` ask for; takes some milliseconds.
+    /// Compresses the files that `options` select and computes their ETags. Takes a few milliseconds.
     pub fn new(options: &Options<'_>) -> Assets {
         let mut files = BTreeMap::new();
         if options.serve_client {
@@ -100,7 +101,8 @@ impl Assets {
         Assets { files }
     }
 
-    /// The answer to a GET (or, without its body, a HEAD) of `path`, which has no query; `None` if no file is there.
+    /// Builds the response to a GET or HEAD of `path`, which must not include the query. `None` if there is no such
+    /// file.
     pub fn respond(&self, path: &str, headers: &HeaderMap) -> Option<Response<Bytes>> {
         let file = self.files.get(path)?;
         let compressed = accepts_gzip(headers);
@@ -148,7 +150,7 @@ fn tag(digest: &str, suffix: &str) -> HeaderValue {
 
 fn compress(body: &[u8]) -> Vec<u8> {
     let mut encoder = GzEncoder::new(Vec::new(), Compression::best());
-    // Writing to a vector cannot fail, so what comes back is complete.
+    // Writing to a vector cannot fail, so the output is complete.
     let _ = encoder.write_all(body);
     encoder.finish().unwrap_or_default()
 }
@@ -157,7 +159,7 @@ fn escape(text: &str) -> String {
     text.replace('&', "&amp;").replace('"', "&quot;").replace('<', "&lt;")
 }
 
-/// Whether the client takes gzip: named with a weight above zero (RFC 9110 12.5.3), or covered by `*`.
+/// Whether the client accepts gzip: listed with a weight above zero (RFC 9110 12.5.3), or covered by `*`.
 fn accepts_gzip(headers: &HeaderMap) -> bool {
     let mut any = false;
     for item in values(headers, header::ACCEPT_ENCODING) {
@@ -173,13 +175,13 @@ fn accepts_gzip(headers: &HeaderMap) -> bool {
     any
 }
 
-/// Whether `If-None-Match` names the tag; the comparison is weak (RFC 9110 13.1.2).
+/// Whether `If-None-Match` matches the ETag, by weak comparison (RFC 9110 13.1.2).
 fn is_known(headers: &HeaderMap, tag: &HeaderValue) -> bool {
     values(headers, header::IF_NONE_MATCH)
         .any(|item| item == "*" || item.strip_prefix("W/").unwrap_or(item).as_bytes() == tag.as_bytes())
 }
 
-/// The items of a list header, however many lines it came in.
+/// The items of a list header, from all of its lines.
 fn values(headers: &HeaderMap, name: HeaderName) -> impl Iterator<Item = &str> {
     headers
         .get_all(name)

@@ -1,7 +1,9 @@
-//! Which other sites' pages may talk to this node, on every handshake and every poll (`interface.md` 1, `reliability.md` 4.2).
+//! CORS and origin checks, applied to every handshake and every poll.
 //!
-//! Invariants: scheme, host and port of an origin all count; a page served by this very host is always
-//! allowed; the answer names one origin, never `*`, since clients may send credentials.
+//! Invariants:
+//! - Origins are compared by scheme, host and port.
+//! - Same-origin pages are always allowed.
+//! - A response names one origin, never `*`, because clients may send credentials.
 
 use http::{HeaderMap, HeaderValue, Response, StatusCode, header};
 use http_body_util::Full;
@@ -12,14 +14,14 @@ use crate::{
     server::transport::Body,
 };
 
-/// Whether a page of `origin` may reach a session. Whoever names none is no page.
+/// Whether a page at `origin` may connect. A request without an origin is not from a web page and is allowed.
 pub(super) fn may_connect(allowed: &Origins, origin: Option<&HeaderValue>, visit: &Visit) -> bool {
     let Some(origin) = origin else { return true };
     origin.to_str().is_ok_and(|origin| may_reach(allowed, origin, visit))
 }
 
-/// Whether the page whose script tag this is may reach a session. Browsers name no origin for a script, and hand its answer to
-/// any page: only one that says where it is gets one, unless every page may.
+/// Whether a JSONP request is allowed. Browsers send no `Origin` for a script tag and expose the response to any page,
+/// so the `Referer` must name an allowed origin, unless all origins are allowed.
 pub(super) fn may_script(allowed: &Origins, headers: &HeaderMap, visit: &Visit) -> bool {
     let page = headers.get(header::REFERER).and_then(|page| page.to_str().ok()).and_then(origin_of);
     may_reach(allowed, page.unwrap_or_default(), visit)
@@ -38,27 +40,28 @@ fn as_page_origin(origin: &str) -> Option<String> {
     Some(dialled.map_or_else(|| origin.clone(), |rest| format!("http{rest}")))
 }
 
-/// Scheme, host and port of an address.
+/// Returns the scheme, host and port of a URL.
 fn origin_of(address: &str) -> Option<&str> {
     let host = address.find("://")? + 3;
     let end = address[host..].find(['/', '?', '#']).map_or(address.len(), |end| host + end);
     Some(&address[..end])
 }
 
-/// Lets the page of `origin` read the answer, and tells caches that the next page may not.
+/// Adds the CORS headers for an allowed `origin`, and `Vary: Origin` so that caches keep origins apart.
 pub(super) fn allow(allowed: &Origins, origin: Option<&HeaderValue>, answer: &mut HeaderMap) {
     answer.append(header::VARY, HeaderValue::from_static("Origin"));
-    // A page of this very host needs no permission from its browser.
+    // Same-origin pages need no CORS headers.
     if let Some(origin) = origin.filter(|origin| origin.to_str().is_ok_and(|origin| allowed.contains(origin))) {
         answer.insert(header::ACCESS_CONTROL_ALLOW_ORIGIN, origin.clone());
         answer.insert(header::ACCESS_CONTROL_ALLOW_CREDENTIALS, HeaderValue::from_static("true"));
     }
 }
 
-/// What the reference server lets a browser send, so that a page sees our own answer to a method that means nothing here.
+/// The methods that the reference server allows. With these, a page sees the node's own error for an unsupported method
+/// instead of a CORS failure.
 const METHODS: &str = "GET,HEAD,PUT,PATCH,POST,DELETE";
 
-/// The answer to a preflight; the headers that depend on the origin are added as to every answer.
+/// Builds the response to a preflight request. The caller adds the origin-specific headers, as for any response.
 pub(super) fn preflight(request: &HeaderMap) -> Response<Body> {
     let mut response = Response::new(Full::default());
     *response.status_mut() = StatusCode::NO_CONTENT;

@@ -1,14 +1,15 @@
-//! Requests of clients whose session lives on another node, carried there through a pipe.
+//! Forwards a client's requests through a mesh pipe when its session is on another node.
 //!
-//! The `edge` is the node that a request came to, the `owner` the one with the session. The id of the session names the owner,
-//! so nobody is asked and nothing is looked up. A polling request is one pipe; a WebSocket is one as long as it is open.
+//! The *edge* is the node that received the request, and the *owner* is the node that has the session. The session id
+//! names the owner, so no lookup is needed. Each polling request uses one pipe, and a WebSocket uses one for as long as
+//! it is open.
 //!
 //! Invariants:
-//! - the edge judges what is the client's (id, origin, headers, body and its pace), the owner what is the session's; each
-//!   trusts the other's clock no further than its own deadlines;
-//! - nothing is sent to another node for an id that no node of the cluster made;
-//! - an answer that the edge did not get whole is lost, and the session hears that as of a client that left;
-//! - an owner that is gone, or another life of it, is the protocol's "Session ID unknown", at once.
+//! - The edge validates the request (id, origin, headers, body size and rate), and the owner validates the session's
+//!   state. Each side enforces its own deadlines.
+//! - Nothing is forwarded for an id that was not issued by a node of this cluster.
+//! - A reply that the edge did not receive completely is lost, and the session treats that like an aborted request.
+//! - If the owner is gone or has restarted, the client immediately receives Engine.IO's "Session ID unknown".
 
 pub(crate) mod edge;
 pub(crate) mod owner;
@@ -16,5 +17,6 @@ mod relay;
 
 use std::time::Duration;
 
-/// How long the other node may take for what it can do at once. One that is dead and not known as such is given up then.
+/// The timeout for steps that the other node can perform immediately. It covers a dead node whose failure has not been
+/// detected yet.
 const PATIENCE: Duration = Duration::from_secs(5);

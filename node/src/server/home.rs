@@ -15,16 +15,16 @@ use super::{
 };
 use crate::shard::{Shard, poll_reply::PollReply};
 
-/// Where a session lives.
+/// The location of a session.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Home {
-    /// On this shard of this process.
+    /// The given shard of this node.
     Shard(u8),
-    /// On another node, which its id names.
+    /// Another node, which the session id names.
     Elsewhere,
 }
 
-/// Answers one polling request of the session `sid`.
+/// Serves one polling request of the session `sid`.
 pub(crate) async fn serve(shard: &Rc<Shard>, home: Home, sid: Sid, request: Request<Incoming>) -> PollReply {
     match (request.method(), home) {
         (&Method::GET, Home::Shard(at)) => OpenPoll::begin(shard, at, sid).answered().await,

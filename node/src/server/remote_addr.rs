@@ -1,7 +1,9 @@
-//! Who asks, and for which site, as far as that can be believed.
+//! Determines a request's client address, scheme and host, also behind proxies.
 //!
-//! Invariants: `X-Forwarded-*` counts only in a request of a trusted proxy, and of a list only what the trusted proxies wrote
-//! themselves; a header that says nonsense is as good as none.
+//! Invariants:
+//! - `X-Forwarded-*` headers count only in requests from a trusted proxy, and only the list entries that trusted
+//!   proxies appended.
+//! - A malformed header is treated as absent.
 
 use std::net::{IpAddr, SocketAddr};
 
@@ -13,28 +15,28 @@ const FORWARDED_FOR: HeaderName = HeaderName::from_static("x-forwarded-for");
 const FORWARDED_PROTO: HeaderName = HeaderName::from_static("x-forwarded-proto");
 const FORWARDED_HOST: HeaderName = HeaderName::from_static("x-forwarded-host");
 
-/// The other end of a connection.
+/// The remote end of a connection.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Guest {
-    /// Of its socket: the client itself, or the proxy before it.
+    /// The socket's peer address: the client itself, or a proxy in front of it.
     pub(super) address: IpAddr,
-    /// It speaks TLS.
+    /// Whether the connection uses TLS.
     pub(super) secure: bool,
 }
 
-/// One request of a guest.
+/// The client address, scheme and host of one request.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Visit {
-    /// The client.
+    /// The client's address.
     pub(super) address: IpAddr,
-    /// What its pages of this site begin with; `None` where only the proxy knows, and said nothing.
+    /// The scheme that the client used. `None` if only a proxy could know it and no trusted proxy reported it.
     scheme: Option<&'static str>,
-    /// The host and port it asked for.
+    /// The requested host and port.
     host: Option<String>,
 }
 
 impl Visit {
-    /// Reads the headers of a request.
+    /// Derives the client's details from the connection and the request headers.
     pub(super) fn of(guest: Guest, headers: &HeaderMap, trusted: &Networks) -> Visit {
         let host = last(headers, &header::HOST);
         let secure = guest.secure.then_some("https");
@@ -50,7 +52,7 @@ impl Visit {
         Visit { address: client(headers, trusted).unwrap_or(guest.address), scheme, host }
     }
 
-    /// Whether a page of `origin` is one of the site that was asked for.
+    /// Whether `origin` matches the requested scheme, host and port.
     pub(super) fn is_at_home(&self, origin: &str) -> bool {
         let Some((scheme, authority)) = origin.split_once("://") else { return false };
         let Some(host) = &self.host else { return false };
@@ -60,17 +62,17 @@ impl Visit {
             _ => return false,
         };
         let bare = |authority: &str| authority.strip_suffix(port).unwrap_or(authority).to_ascii_lowercase();
-        // TLS usually ends before us: without a proxy that says so, both schemes are ours.
+        // TLS usually terminates at a proxy, so both schemes match unless the scheme is known.
         self.scheme.is_none_or(|ours| ours == scheme) && !authority.is_empty() && bare(authority) == bare(host)
     }
 }
 
-/// The last value of a header that may be a list: the one that the nearest proxy wrote.
+/// Returns the last value of a list header, which is the value that the nearest proxy wrote.
 fn last<'a>(headers: &'a HeaderMap, name: &HeaderName) -> Option<&'a str> {
     headers.get_all(name).iter().next_back()?.to_str().ok()?.rsplit(',').next().map(str::trim)
 }
 
-/// The rightmost address that is no trusted proxy.
+/// Returns the rightmost `X-Forwarded-For` address that is not a trusted proxy.
 fn client(headers: &HeaderMap, trusted: &Networks) -> Option<IpAddr> {
     let values = headers.get_all(FORWARDED_FOR).iter().rev();
     for part in values.flat_map(|value| value.to_str().unwrap_or_default().rsplit(',')) {
@@ -82,7 +84,7 @@ fn client(headers: &HeaderMap, trusted: &Networks) -> Option<IpAddr> {
     None
 }
 
-/// An address with or without a port.
+/// Parses an IP address with or without a port.
 fn address(text: &str) -> Option<IpAddr> {
     let bare = text.strip_prefix('[').and_then(|text| text.strip_suffix(']')).unwrap_or(text);
     let address = bare.parse().ok().or_else(|| text.parse().ok().map(|address: SocketAddr| address.ip()));
@@ -144,11 +146,11 @@ mod tests {
             |from, secure, lines: &[(&'static str, &str)], origin: &str| visit(from, secure, lines).is_at_home(origin);
         let host = [("host", "Chat.example:8443")];
         assert!(home("192.0.2.9", false, &host, "http://chat.example:8443"));
-        assert!(home("192.0.2.9", false, &host, "https://chat.example:8443"), "TLS may end before us");
+        assert!(home("192.0.2.9", false, &host, "https://chat.example:8443"), "TLS may terminate at a proxy");
         assert!(home("192.0.2.9", true, &host, "https://chat.example:8443"));
         assert!(
             !home("192.0.2.9", true, &host, "http://chat.example:8443"),
-            "a page that anybody on the way can write"
+            "a plain HTTP page can be modified in transit"
         );
         for foreign in
             ["https://chat.example", "https://chat.example:8444", "https://example:8443", "null", "https://", ""]

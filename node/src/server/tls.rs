@@ -1,7 +1,7 @@
-//! The certificate that the client port shows, and its replacement while the node runs.
+//! The TLS certificate of the client port, reloaded while the node runs.
 //!
-//! Invariants: the files are looked at as `reload` says; connections that are open keep what they agreed on, and the next
-//! handshake gets the new certificate.
+//! The files are checked by the `reload` watcher. Open connections are unaffected by a reload, and the next handshake
+//! uses the new certificate.
 
 use std::{
     fmt,
@@ -24,14 +24,14 @@ use crate::{
     },
 };
 
-/// TLS on the client port.
+/// The TLS configuration of the client port.
 pub(crate) struct Tls {
     config: Arc<ServerConfig>,
     current: Arc<Current>,
     files: (PathBuf, PathBuf),
 }
 
-/// The pair that the next handshake shows.
+/// The certificate and key for the next handshake.
 #[derive(Debug)]
 struct Current(ArcSwap<Pair>);
 
@@ -42,10 +42,10 @@ impl ResolvesServerCert for Current {
 }
 
 impl Tls {
-    /// Reads the two files: TLS 1.2 and 1.3, HTTP/1.1.
+    /// Reads the two files and configures TLS 1.2 and 1.3 with HTTP/1.1.
     ///
     /// # Errors
-    /// A sentence that says why the files cannot serve.
+    /// A message that explains why the files are unusable.
     pub(crate) fn new(cert: &Path, key: &Path, metrics: &Metrics) -> Result<Tls, String> {
         let pair = Pair::read(cert, key)?;
         metrics.tls_certificate_expiry_seconds.set(pair.expires);
@@ -60,15 +60,15 @@ impl Tls {
         Ok(Tls { config: Arc::new(config), current, files })
     }
 
-    /// What handshakes are made with.
+    /// The rustls configuration for handshakes.
     pub(crate) fn config(&self) -> &Arc<ServerConfig> {
         &self.config
     }
 
-    /// Looks at the files, and shows what they hold from now on if it is new; whether it was.
+    /// Rereads the files and installs the certificate if they changed. Returns whether they changed.
     ///
     /// # Errors
-    /// A sentence that says why they cannot serve. The old pair goes on.
+    /// A message that explains why the files are unusable. The old certificate stays in use.
     fn look(&self, metrics: &Metrics) -> Result<bool, String> {
         let (cert, key) = &self.files;
         let Some(pair) = self.current.0.load().reread(cert, key)? else { return Ok(false) };
@@ -78,7 +78,7 @@ impl Tls {
     }
 }
 
-/// Keeps the certificate that of the files, for as long as the node lives.
+/// Reloads the certificate whenever its files change. Never returns.
 pub(crate) async fn watch(tls: Option<&Tls>, metrics: &Metrics) {
     let Some(tls) = tls else { return std::future::pending().await };
     file_watch::watch("the certificate of the client port", &metrics.tls_reloads, async || tls.look(metrics)).await;

@@ -10,19 +10,20 @@ use http_body_util::Full;
 
 use crate::{metrics::RejectReason, shard::context::Context, util::pressure::Level};
 
-/// Bytes a second that whatever a client has begun to send must come with (`reliability.md` 4.4).
+/// The minimum rate, in bytes per second, at which a client must send the rest of a message that it has started.
 const RATE_MIN: f64 = 1_024.0;
-/// An incomplete message of more than this many bytes is given up when memory is short.
+/// An incomplete message larger than this is aborted under memory pressure.
 const LARGE_UPLOAD_BYTES: usize = 2 << 20;
-/// The limit that a message of more than `max` bytes is beyond: only who is in no namespace may say less than all.
+/// The rejection reason for a message larger than `max`. A limit below `max_payload` applies only to clients that have
+/// not connected to a namespace.
 fn beyond(max: usize, context: &Context) -> RejectReason {
     if max < context.settings().session.max_payload { RejectReason::ConnectBytes } else { RejectReason::Payload }
 }
 
-/// Whether an upload of which `received` bytes have arrived must be given up to free memory.
+/// Whether an upload of which `received` bytes have arrived must be aborted to free memory.
 fn must_shed_upload(received: usize, context: &Context) -> bool {
     received > LARGE_UPLOAD_BYTES && context.pressure.level() >= Level::Polling
 }
 
-/// Body of every answer of the client port.
+/// The body type of every response on the client port.
 pub(crate) type Body = Full<Bytes>;

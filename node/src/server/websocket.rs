@@ -8,7 +8,7 @@ use tokio_tungstenite::tungstenite::handshake::derive_accept_key;
 
 use crate::server::transport::Body;
 
-/// Why an upgrade request is no valid handshake.
+/// Why an upgrade request is not a valid handshake.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum Invalid {
     /// The request is malformed; the text is the message for the client.

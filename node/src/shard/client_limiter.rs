@@ -46,7 +46,7 @@ impl Input {
         }
     }
 
-    /// The memory it occupies in the queue.
+    /// The memory that the input occupies in the queue.
     fn weight(&self) -> usize {
         self.bytes() + size_of::<Input>()
     }
@@ -90,7 +90,7 @@ struct State {
     backlog: Option<Box<Backlog>>,
 }
 
-/// Input that waits. It exists from the first delayed input until the queue is empty again.
+/// A connection's delayed input. It exists from the first delayed input until the queue is empty again.
 #[derive(Debug)]
 struct Backlog {
     queue: VecDeque<Input>,
@@ -100,7 +100,7 @@ struct Backlog {
     resume_at: Instant,
     /// The POST whose reply waits for room in the queue.
     post: Option<oneshot::Sender<PollReply>>,
-    /// Why the transport ended, and when the rest of the queue is given up.
+    /// Why the transport closed, and when the rest of the queue is discarded.
     closed: Option<(CloseReason, Instant)>,
 }
 
@@ -116,7 +116,7 @@ impl Conduct {
         state.unconnected <= limits.connect_bytes
     }
 
-    /// A namespace was joined.
+    /// Resets the count of unconnected bytes after the client has joined a namespace.
     pub(crate) fn set_connected(&mut self) {
         if let Some(state) = &mut self.0 {
             state.unconnected = 0;
@@ -217,13 +217,14 @@ impl Conduct {
         backlog.queue.len()
     }
 
-    /// The transport has ended. Returns whether the connection has to stay until its backlog is processed.
+    /// Records that the transport has closed. Returns whether the connection has to stay until its backlog is
+    /// processed.
     pub(crate) fn linger(&mut self, reason: CloseReason, now: Instant) -> bool {
         self.end_assembly();
         self.backlog_mut().map(|backlog| backlog.closed = Some((reason, now + LINGER_MAX))).is_some()
     }
 
-    /// For a connection that lingers: why its transport ended, and when its backlog is given up.
+    /// For a lingering connection: why its transport closed, and when its backlog is discarded.
     pub(crate) fn lingers(&self) -> Option<(CloseReason, Instant)> {
         self.backlog()?.closed
     }
@@ -238,7 +239,7 @@ impl Conduct {
         self.0.get_or_insert_default().assemble_by = Some(now + limits.assembly_timeout);
     }
 
-    /// No attachment is expected any more.
+    /// Clears the deadline for missing attachments.
     pub(crate) fn end_assembly(&mut self) {
         if let Some(state) = &mut self.0 {
             state.assemble_by = None;
@@ -271,7 +272,7 @@ impl Conduct {
 
 fn acknowledge(post: Option<oneshot::Sender<PollReply>>) {
     if let Some(post) = post {
-        // The client may have given up the request.
+        // The client may have aborted the request.
         let _ = post.send(PollReply::ok());
     }
 }

@@ -1,12 +1,15 @@
-//! Orders: something is done with sockets wherever in the cluster they are, or they are told about.
+//! Cluster-wide commands, which list, move or disconnect sockets on all nodes.
 //!
-//! Every node does it with the sockets it has; whoever gave the order gets what all of them did. Programs (`handler`) and
-//! the HTTP API give the same orders, and get the same answers.
+//! Each node executes a command on its own sockets, and the issuer gets the merged result. Handlers and the HTTP API
+//! use the same commands.
 //!
-//! Invariants: an order comes behind what was acknowledged before it was given, wherever that was (`gateway::settling`): who
-//! is sent away has heard why; bounded time: a node that does not answer within the patience is named (`Carried::unheard`), never waited for,
-//! and one that is down is not asked; bounded bytes: a node tells at most `PAGE_BYTES_MAX` at once and says that there is
-//! more; a page is a prefix of what is left in the order of ids, so that paging skips nobody who stays.
+//! Invariants:
+//! - A command takes effect after the messages that were acknowledged before it, on any node. So a client receives a
+//!   last message before it is disconnected.
+//! - Time is bounded: a node that does not reply within the timeout is named in the result, and a node that is down is
+//!   skipped.
+//! - Size is bounded: a node returns at most `PAGE_BYTES_MAX` at once, and flags that there is more.
+//! - A page is a prefix of the remaining sockets in id order, so paging skips no socket that stays connected.
 
 use std::{sync::Arc, time::Duration};
 
@@ -30,11 +33,11 @@ use crate::{
     },
 };
 
-/// Sockets that are told about at once.
+/// Maximum number of entries in one page of a listing.
 pub(crate) const PAGE_MAX: u32 = 1_000;
-/// Bytes that are told about them at once, by each node and by all together.
+/// Maximum size of one page in bytes, both per node and after merging.
 const PAGE_BYTES_MAX: usize = 1024 * 1024;
-/// How long a node works on another's order: whoever gave it has stopped waiting by then.
+/// How long a node works on a peer's command. The issuer has stopped waiting by then.
 const PEER_PATIENCE: Duration = Duration::from_secs(10);
 
 /// The scope of a server-side disconnect.
@@ -46,42 +49,42 @@ pub(crate) enum Leaving {
     Connection,
 }
 
-/// On the wire a flush is a leave whose first room is this invalid name, followed by each room behind the same prefix. A node that
-/// does not know flushes finds no such rooms, and changes nothing.
+/// On the wire, a flush is a leave whose first room is this invalid name, followed by each room with the same prefix. A
+/// node that does not know flushes finds no such rooms, and changes nothing.
 const FLUSH: &str = "\0";
 
-/// What is done with each socket.
+/// The action that a command applies to each selected socket.
 #[derive(Clone, Debug)]
 pub(crate) enum Deed {
-    /// It is told about.
+    /// Lists the sockets whose ids follow `after`. A `limit` of 0 only counts them.
     List { after: ByteString, limit: u32 },
-    /// It joins rooms; done when it has.
+    /// Joins the sockets to these rooms, and completes when they have joined.
     Join(Vec<ByteString>),
-    /// It leaves rooms.
+    /// Removes the sockets from these rooms.
     Leave(Vec<ByteString>),
-    /// It is sent away.
+    /// Disconnects the sockets.
     Disconnect(Leaving),
-    /// The rooms it is in are told about, each with how many of the sockets are in it.
+    /// Lists the sockets' rooms, each with the number of those sockets in it.
     Rooms { after: ByteString, limit: u32 },
-    /// It receives what was acknowledged so far in these rooms, or was sent to it directly.
+    /// Waits until the sockets have received what was acknowledged so far in these rooms, or was sent to them directly.
     Flush(Vec<ByteString>),
 }
 
-/// See the module.
+/// An action on the sockets that an audience selects, on all nodes.
 #[derive(Clone, Debug)]
 pub(crate) struct Order {
-    /// The node that gives it.
+    /// The node that issued the command.
     pub(crate) giver: NodeId,
     pub(crate) audience: Audience,
     pub(crate) deed: Deed,
 }
 
-/// What came of an order.
+/// The merged result of a command.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Carried {
-    /// By the nodes that answered.
+    /// The combined result of the nodes that replied.
     pub(crate) done: Done,
-    /// Names of those that did not, and are not known to be down.
+    /// Names of the nodes that did not reply and are not known to be down.
     pub(crate) unheard: Vec<String>,
 }
 
@@ -103,7 +106,7 @@ impl Order {
         Request::Sockets { audience: self.audience.to_wire(), deed }.encode()
     }
 
-    /// What another node said; `None` if a name is no text.
+    /// Converts a peer's command. Returns `None` if a name is not UTF-8.
     pub(crate) fn from_wire(
         giver: NodeId,
         audience: &sockets::Audience<'_>,
@@ -125,7 +128,7 @@ impl Order {
         Some(Order { giver, audience: Audience::from_wire(audience)?, deed })
     }
 
-    /// Sockets or rooms that may be told about at once.
+    /// The page size of a listing, or 0 for other actions.
     fn limit(&self) -> usize {
         match &self.deed {
             Deed::List { limit, .. } | Deed::Rooms { limit, .. } => usize::try_from(*limit).unwrap_or(usize::MAX),
@@ -133,10 +136,10 @@ impl Order {
         }
     }
 
-    /// Whether sockets of this node may be meant: where all rooms are ids of sockets, only their nodes have any.
+    /// Whether `node` may have selected sockets. If all rooms are socket ids, only the nodes in those ids can.
     fn concerns(&self, context: &Context, node: NodeId) -> bool {
         if context.settings().policy.recovery(&self.audience.namespace) != Recovery::Off {
-            // Sockets may be elsewhere than their ids say.
+            // A recovered socket may be on another node than its id names.
             return true;
         }
         let rooms = &self.audience.rooms;
@@ -152,10 +155,10 @@ fn names(rooms: &[ByteString]) -> Vec<&[u8]> {
     rooms.iter().map(|room| &room.as_bytes()[..]).collect()
 }
 
-/// Carries out an order in the whole cluster, within `patience`.
+/// Executes a command on all nodes, waiting at most `reply_timeout`.
 pub(crate) async fn carry_out(context: &Context, order: Order, patience: Duration) -> Carried {
     let order = Arc::new(order);
-    // All are asked before the first answer is awaited: the slowest alone decides how long this takes.
+    // Send to all nodes before awaiting any reply, so that the total time is that of the slowest node.
     let asked = ask_others(context, &order, patience);
     let mut carried = Carried::default();
     let mut parts = Vec::new();
@@ -173,12 +176,12 @@ pub(crate) async fn carry_out(context: &Context, order: Order, patience: Duratio
     carried
 }
 
-/// Carries out another node's order; `None` if it took too long.
+/// Executes a peer's command on this node. Returns `None` on timeout.
 pub(crate) async fn carry_out_for_peer(context: &Context, order: Order) -> Option<Done> {
     timeout(PEER_PATIENCE, carry_out_here(context, &Arc::new(order))).await.ok()
 }
 
-/// Asks the other nodes, by name, for what they can do.
+/// Sends a command to the other nodes that it concerns. Returns each node's name and pending reply.
 fn ask_others(
     context: &Context,
     order: &Order,
@@ -192,16 +195,16 @@ fn ask_others(
     others.map(|member| (member.name.clone(), mesh.request(member.node, body.clone(), patience))).collect()
 }
 
-/// Gives one node an order whose outcome nobody waits for.
+/// Sends a command to one node and ignores the result.
 pub(crate) async fn tell(context: &Context, node: NodeId, order: &Order) {
     if let Some(mesh) = &context.mesh
         && let Err(error) = mesh.request(node, order.encode(), PEER_PATIENCE).await
     {
-        tracing::debug!(%node, %error, "an order did not reach its node");
+        tracing::debug!(%node, %error, "failed to send a command to a peer");
     }
 }
 
-/// Has every shard of this node do its part.
+/// Executes a command on every shard of this node.
 async fn carry_out_here(context: &Context, order: &Arc<Order>) -> Done {
     let mut parts = Vec::with_capacity(context.shards.len());
     for shard in &context.shards {
@@ -211,13 +214,14 @@ async fn carry_out_here(context: &Context, order: &Arc<Order>) -> Done {
     }
     let mut all = Vec::with_capacity(parts.len());
     for part in parts {
-        // A shard that ends has no sockets any more.
+        // A shard that is shutting down has no sockets left.
         all.extend(part.await.ok());
     }
     merged(all, order.limit())
 }
 
-/// What several did, as one: of what is told about sockets that which nobody can have more in front of, as far as it fits.
+/// Merges partial results: sums the counts, and combines the listings into one page that ends at the lowest last id of
+/// any truncated part.
 pub(crate) fn merged(parts: Vec<Done>, limit: usize) -> Done {
     merged_within(parts, limit, PAGE_BYTES_MAX)
 }
@@ -240,14 +244,14 @@ fn merged_within(parts: Vec<Done>, limit: usize, bytes_max: usize) -> Done {
         bytes += told.id.len() + told.body.len();
         bytes <= bytes_max
     });
-    // At least one is told about, or paging would not go on.
+    // Keep at least one entry, or paging would make no progress.
     let fits = fits.count().max(1.min(limit));
     all.more |= all.sockets.len() > fits;
     all.sockets.truncate(fits);
     all
 }
 
-/// A room that several told about has the members of all; whether it is one.
+/// Adds the member counts of a room that two parts list. Returns `false` if the entries are sockets rather than rooms.
 fn add(first: &mut Told, again: &Told) -> bool {
     let members = |told: &Told| told.body.parse::<u64>();
     let (Ok(some), Ok(more)) = (members(first), members(again)) else { return false };

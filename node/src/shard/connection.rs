@@ -1,7 +1,9 @@
-//! One client connection as its shard holds it: the Engine.IO session, its WebSocket if any, and its sockets.
+//! One client connection on its shard: the Engine.IO session, its WebSocket if any, and its sockets.
 //!
-//! Invariants: the session says which transport messages leave by, and `wire` is what it calls its WebSocket: a candidate
-//! while the session polls, the transport afterwards; the poll that waits is answered once.
+//! Invariants:
+//! - The session determines the transport. `wire` is an upgrade candidate while the session polls, and the transport
+//!   afterwards.
+//! - A pending poll gets exactly one reply.
 
 use std::{net::IpAddr, time::Instant};
 
@@ -30,90 +32,91 @@ use crate::{
     },
 };
 
-/// A socket: this connection in one namespace.
+/// A socket: one connection's state in one namespace.
 #[derive(Debug)]
 pub(crate) struct Socket {
     pub(crate) namespace: ByteString,
-    /// The public id clients see.
+    /// The public id that clients see.
     pub(crate) id: ByteString,
-    /// Who its client is; `None` = nobody in particular.
+    /// The client's identity, or `None` if it is anonymous.
     pub(crate) identity: Option<Box<Identity>>,
     pub(crate) rooms: SmallVec<[RoomId; 2]>,
-    /// Rooms whose join is not answered, with the token of the question.
+    /// Rooms with a pending join, each with the request token.
     pub(crate) joining: SmallVec<[(RoomId, u64); 1]>,
-    /// What it has if its client can come back to it.
+    /// The recovery state, if the socket is recoverable.
     pub(crate) recovery: Option<Box<Session>>,
 }
 
-/// See the module.
+/// One client connection: its Engine.IO session, transport and sockets.
 pub(crate) struct Connection {
-    /// Given back with the connection.
+    /// The permit under the connection limits, released when the connection is dropped.
     pub(crate) place: Place,
-    /// Where its first request came from.
+    /// The client address of the first request.
     pub(crate) address: IpAddr,
-    /// What the program wants to know of its first request.
+    /// The headers and query of the first request that are retained for the handler.
     pub(crate) headers: Headers,
     pub(crate) sid: Sid,
     pub(crate) session: Engine,
     pub(crate) decoder: Decoder,
     pub(crate) sockets: SmallVec<[Socket; 1]>,
     pub(crate) wire: Option<Wire>,
-    /// Where the open poll's answer goes.
+    /// The sender for the reply to the pending poll.
     pub(crate) poll: Option<oneshot::Sender<PollReply>>,
-    /// Since its first request, until it joined a namespace.
+    /// When the connection was opened. `None` once it has connected to a namespace.
     pub(crate) connecting_since: Option<Instant>,
-    /// Until then all its sockets are whom they were admitted as; `None` = for good.
+    /// When the first token of its sockets expires, or `None` if none does.
     pub(crate) known_until: Option<Instant>,
-    /// One of them is not, its client was told, and `known_until` is when it is closed.
+    /// Whether the client was notified of an expired token. `auth_deadline` is then the end of the grace period.
     pub(crate) told_expired: bool,
-    /// The last candidate was to be the transport by then.
+    /// The deadline for the latest upgrade candidate to become the transport.
     pub(crate) upgrade_by: Option<Instant>,
-    /// What the client did lately.
+    /// The client's rate limits and delayed input.
     pub(crate) conduct: Conduct,
-    /// When it was opened, in seconds of this process.
+    /// When the connection was opened, in seconds since the shard started.
     pub(crate) opened: u32,
-    /// When it last said something, likewise.
+    /// When the client last sent a message, in seconds since the shard started.
     pub(crate) heard: u32,
     /// The earliest timer that is set for this connection.
     pub(crate) timer_at: Option<Instant>,
-    /// Something waits for the end of the turn.
+    /// Whether the connection has output to flush at the end of the turn.
     pub(crate) dirty: bool,
-    /// It was told to leave; a polling client learns that by its next poll.
+    /// Whether the connection was shed. A polling client gets the close with its next poll.
     pub(crate) told: bool,
 }
 
 impl Connection {
-    /// Its client is in a namespace. If it was in none before: since when it wanted to be in one.
+    /// Records that the client has connected to a namespace. For the first namespace, returns when the connection was
+    /// opened.
     pub(crate) fn enter(&mut self) -> Option<Instant> {
         self.conduct.set_connected();
         self.connecting_since.take()
     }
 
-    /// Whether messages wait for polls.
+    /// Whether the transport is HTTP long-polling.
     pub(crate) fn polls(&self) -> bool {
         self.session.transport() == Transport::Polling
     }
 
-    /// The WebSocket that messages leave by. Whoever does not poll and has none is on the way out.
+    /// The WebSocket, if it is the transport. A connection that neither polls nor has one is closing.
     pub(crate) fn direct(&mut self) -> Option<&mut Wire> {
         self.wire.as_mut().filter(|wire| wire.is_transport())
     }
 
-    /// Whether something waits for the client already.
+    /// Whether output is already queued for the client.
     pub(crate) fn is_busy(&mut self) -> bool {
         let buffered = self.session.buffered_bytes() > 0;
         self.direct().map_or(buffered, |wire| wire.lags())
     }
 
-    /// Whether something waits for the client, and so many `bytes` more would be beyond half of `queue_bytes`: nothing volatile fits
-    /// then. The other half is for what it must not miss.
+    /// Whether output is queued and `bytes` more would exceed half of `queue_bytes`. Volatile messages are then
+    /// dropped, which reserves the other half for reliable ones.
     pub(crate) fn is_full(&self, bytes: usize, queue_bytes: usize) -> bool {
         let wire = self.wire.as_ref().filter(|wire| wire.is_transport());
         let waiting = wire.map_or_else(|| self.session.buffered_bytes(), Wire::behind);
         waiting > 0 && waiting + bytes > queue_bytes / 2
     }
 
-    /// Whether more waits for the client's polls than a WebSocket client may be behind.
+    /// Whether the output buffered for a polling client exceeds the backlog allowed for a WebSocket client.
     pub(crate) fn polls_too_slowly(&self, queue_bytes: usize) -> bool {
         self.session.is_buffered_beyond(behind_max(queue_bytes))
     }
@@ -127,7 +130,7 @@ impl Connection {
         }
     }
 
-    /// Gives one message to the client, by whatever transport it has.
+    /// Sends one Engine.IO message over the current transport.
     pub(crate) fn send(&mut self, message: Message) {
         let revision = self.sid.revision();
         match self.direct() {
@@ -136,12 +139,12 @@ impl Connection {
         }
     }
 
-    /// How the client writes and wants to be written to.
+    /// The packet encoding that the client uses in both directions.
     pub(crate) fn parser(&self) -> Parser {
         self.decoder.parser()
     }
 
-    /// Gives one Socket.IO packet to the client, as its parser reads it.
+    /// Sends one Socket.IO packet, encoded for the client's parser.
     pub(crate) fn send_packet(&mut self, packet: &Packet) {
         let parser = self.parser();
         let packet = packet.encode_as(parser);
@@ -151,8 +154,8 @@ impl Connection {
         }
     }
 
-    /// Gives one Socket.IO packet to the client; an event of a socket that it can come back to ends with how far it has got.
-    /// Whether it was given.
+    /// Sends one Socket.IO packet, appending the recovery token to an event of a recoverable socket. Returns whether it
+    /// was sent.
     pub(crate) fn say(&mut self, packet: &Packet) -> bool {
         let Packet::Event { nsp, id: None, args } = packet else {
             self.send_packet(packet);
@@ -167,14 +170,15 @@ impl Connection {
                 let args = Args { json: json.into(), attachments: args.attachments.clone() };
                 self.send_packet(&Packet::Event { nsp: nsp.clone(), id: None, args });
             }
-            // It is no socket yet, as far as its client knows.
+            // The client has not received its CONNECT reply yet.
             Some(_) => return false,
             None => self.send_packet(packet),
         }
         true
     }
 
-    /// Gives the client alone what members of a room in that namespace get; if it can come back, with how far it has got.
+    /// Sends a room payload to this client only, appending the recovery token if its socket in `namespace` is
+    /// recoverable.
     ///
     /// # Errors
     /// As `send_payload`.
@@ -185,16 +189,17 @@ impl Connection {
                 let marked = OpenEvent::of(payload).map(|event| event.with(&token));
                 self.send_payload(marked.as_ref().unwrap_or(payload))
             }
-            // It is no socket yet, as far as its client knows.
+            // The client has not received its CONNECT reply yet.
             Some(_) => Ok(()),
             None => self.send_payload(payload),
         }
     }
 
-    /// Gives the client alone what members of a room get.
+    /// Sends a room payload to this client only, transcoded for its parser.
     ///
     /// # Errors
-    /// The payload is none of ours. Nothing was sent, or to a client that polls what came before the damage.
+    /// The payload is malformed. Nothing was sent, except that a polling client gets the messages before the malformed
+    /// one.
     pub(crate) fn send_payload(&mut self, payload: &Bytes) -> Result<(), TranscodeError> {
         let parser = self.parser();
         let frames = match parser {
@@ -204,10 +209,10 @@ impl Connection {
         Ok(self.send_frames(&frames)?)
     }
 
-    /// Gives the client frames that are as its parser reads them.
+    /// Sends WebSocket frames that are already encoded for the client's parser.
     ///
     /// # Errors
-    /// They are none. A client that polls got those before the damage.
+    /// The frames are malformed. A polling client gets those before the malformed one.
     pub(crate) fn send_frames(&mut self, frames: &Bytes) -> Result<(), FrameError> {
         let parser = self.parser();
         match self.direct() {

@@ -13,21 +13,21 @@ use super::{
 };
 use crate::{state::NodeState, util::mailbox};
 
-/// Bytes of history that may wait for the disk. New messages are refused from half of it on.
+/// Maximum bytes of history queued for the disk. New messages are refused once half of that is queued.
 pub(crate) const STORE_QUEUE_BYTES: usize = 16 * 1024 * 1024;
 
 /// The context of the shards. It dereferences to the [`NodeState`] that it extends.
 pub(crate) struct Context {
     pub(crate) state: NodeState,
-    /// The built-in events, and the embedding program behind them.
+    /// The application's handler, wrapped by the built-in events.
     pub(crate) handler: Arc<dyn Handler>,
-    /// What the handler said when the node started.
+    /// The protocol layer that the handler chose at startup.
     pub(crate) layer: Layer,
     /// The mailbox of each shard.
     pub(crate) shards: Vec<mailbox::Sender<Message>>,
-    /// Whoever is told what happens here.
+    /// The webhook sender, if webhooks are configured.
     pub(crate) webhooks: Option<Arc<dyn WebhookSink>>,
-    /// Takes what is told outside, if something is.
+    /// The mailbox of the Redis bridge, if it forwards messages.
     pub(crate) outward: Option<mailbox::Sender<Outward>>,
 }
 
@@ -40,7 +40,7 @@ impl Deref for Context {
 }
 
 impl Context {
-    /// The shard that serves this session; `None` if it is another node's or another life's.
+    /// The shard that serves this session, or `None` if it belongs to another node or an earlier incarnation.
     pub(crate) fn shard_of(&self, sid: &Sid) -> Option<u8> {
         let alive = sid.node() == self.node.0 && sid.generation() == low_generation(self.generation);
         (alive && usize::from(sid.shard()) < self.shards.len()).then(|| sid.shard())
@@ -53,8 +53,8 @@ impl Context {
     }
 }
 
-/// What a session id carries of a generation: the low 24 bits.
+/// The low 24 bits of a generation, which a session id carries.
 pub(crate) fn low_generation(generation: u64) -> u32 {
-    // The rest is cut off on purpose.
+    // The upper bits are dropped on purpose.
     u32::try_from(generation & 0xff_ffff).unwrap_or(0)
 }

@@ -1,7 +1,8 @@
-//! Counts of one turn, added to the shared metrics once at its end.
+//! The counters of one turn, which are added to the shared metrics once at its end.
 //!
-//! Invariants: hot paths touch only these plain integers; `flush` leaves all of them at zero, but for what a counter would have to
-//! go backwards for.
+//! Invariants:
+//! - Hot paths touch only these plain integers.
+//! - `flush` resets all of them, except for skipped deliveries that would make a counter decrease.
 
 mod log;
 
@@ -14,18 +15,19 @@ use crate::{
 };
 use mesh::wire::message::DecodeError;
 
-/// See the module.
+/// The metric changes that a shard has accumulated in the current turn.
 #[derive(Debug, Default)]
 pub(crate) struct Tally {
     pub(crate) deliveries: u64,
-    /// Of `deliveries`, which are counted for all members when a round begins, those that were none. A round may take many turns.
+    /// Deliveries to subtract. `deliveries` counts all members when a round begins, but some are skipped later,
+    /// possibly in another turn.
     pub(crate) skipped: u64,
     pub(crate) writes: u64,
     pub(crate) bytes_sent: u64,
     pub(crate) bytes_received: u64,
-    /// Events that were accepted, by `Source`.
+    /// Accepted publishes, by `Source`.
     pub(crate) published: [u64; Source::ALL.len()],
-    /// Packets that are none of `deliveries`, by `Sent`.
+    /// Sent packets that are not counted in `deliveries`, by `Sent`.
     pub(crate) sent: [u64; Sent::ALL.len()],
     pub(crate) events: u64,
     pub(crate) appends: u64,
@@ -37,39 +39,40 @@ pub(crate) struct Tally {
     pub(crate) interest: i64,
     pub(crate) rejected: Vec<RejectReason>,
     pub(crate) dropped: Vec<DropReason>,
-    /// The earliest stamp of an event that members here got, Unix milliseconds: of this node's and of others'.
+    /// The earliest publish time, in Unix milliseconds, of the events delivered in this turn: one for local and one for
+    /// remote publishers.
     pub(crate) stamped: [Option<u64>; 2],
-    /// When the first of the publishes was made that were answered.
+    /// The request time of the oldest publish that completed in this turn.
     pub(crate) answered: Option<Instant>,
-    /// Volatile events that did not go to a node.
+    /// Volatile events that were dropped instead of sent to a node.
     pub(crate) unreached: u64,
-    /// Volatile events that did not go to a client.
+    /// Volatile events that were dropped instead of sent to a client.
     pub(crate) missed: u64,
 }
 
 impl Tally {
-    /// An event that was stamped then is given to members here.
+    /// Records the publish time of an event that is delivered to members on this shard.
     pub(crate) fn note_stamp(&mut self, path: Path, stamped_ms: u64) {
         let earliest = &mut self.stamped[path.index()];
         *earliest = Some(earliest.map_or(stamped_ms, |earliest| earliest.min(stamped_ms)));
     }
 
-    /// So many events from there were accepted.
+    /// Counts accepted publishes from one source.
     pub(crate) fn note_published(&mut self, source: Source, events: u64) {
         self.published[source.index()] += events;
     }
 
-    /// A packet was given to a client that `deliveries` does not have.
+    /// Counts a sent packet that is not counted in `deliveries`.
     pub(crate) fn note_sent(&mut self, packet: Sent) {
         self.sent[packet.index()] += 1;
     }
 
-    /// A publish of that time was answered.
+    /// Records the request time of a completed publish.
     pub(crate) fn note_answered(&mut self, asked_at: Instant) {
         self.answered = Some(self.answered.map_or(asked_at, |earliest| earliest.min(asked_at)));
     }
 
-    /// Adds everything to the metrics.
+    /// Adds the counters to the metrics and resets them.
     pub(crate) fn flush(&mut self, metrics: &Metrics) {
         let mut turn = std::mem::take(self);
         self.skipped = turn.skipped.saturating_sub(turn.deliveries);
@@ -114,8 +117,8 @@ impl Tally {
     }
 }
 
-/// Counts a frame of a peer that cannot be read: one of a later version is skipped, any other is dropped. A peer could send
-/// many: they are counted, and only those who ask for it are told of each.
+/// Counts an undecodable frame from a peer: as skipped if it is from a later version, otherwise as dropped. A peer
+/// could send many, so each is logged only at debug level.
 pub(crate) fn note_dropped(metrics: &Metrics, from: mesh::NodeId, error: &DecodeError) {
     tracing::debug!(%from, %error, "dropped a frame of a peer");
     if error.is_newer() {

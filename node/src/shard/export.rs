@@ -28,10 +28,10 @@ pub(crate) trait WebhookSink: Send + Sync {
     fn tell(&self, events: Drain<'_, Event>);
 }
 
-/// Something to tell.
+/// A webhook event to be sent.
 pub(crate) struct Event {
     pub(crate) call: Call<Webhook>,
-    /// The socket whose end it is.
+    /// For a disconnect event, the id of the socket.
     pub(crate) end_of: Option<ByteString>,
 }
 
@@ -42,26 +42,26 @@ impl From<Call<Webhook>> for Event {
 }
 
 impl Event {
-    /// It is the end of this socket.
+    /// Marks this event as the disconnect of `socket`.
     pub(crate) fn ending(self, socket: &ByteString) -> Event {
         Event { end_of: Some(socket.clone()), ..self }
     }
 }
 
-/// A message that a room took.
+/// A message that a room has accepted, to be sent to Redis.
 #[derive(Clone, Debug)]
 pub(crate) struct Outward {
-    /// Where it was published.
+    /// The room in which the message was published.
     pub(crate) room: RoomKey,
     /// All rooms of a broadcast that goes out as one message; empty if this message is for `room` alone.
     pub(crate) all_rooms: Vec<ByteString>,
-    /// Rooms and sockets that were left out.
+    /// The excluded rooms and sockets.
     pub(crate) except: Vec<ByteString>,
-    /// The publisher's idempotency key; empty = none.
+    /// The publisher's idempotency key, or empty if there is none.
     pub(crate) id: ByteString,
-    /// It is kept in no history.
+    /// Whether the message is volatile, and so not stored in the history.
     pub(crate) volatile: bool,
-    /// What members receive.
+    /// The encoded event, as members receive it.
     pub(crate) payload: Bytes,
 }
 
@@ -71,7 +71,7 @@ impl Weigh for Outward {
     }
 }
 
-/// Bytes of messages that may wait for Redis: 16 MiB, or a few of the largest messages.
+/// The most bytes that may be queued for Redis: 16 MiB, or four maximum-size messages if that is more.
 pub(crate) fn queue_bytes_max(max_payload: usize) -> usize {
     (16 * 1024 * 1024).max(4 * max_payload)
 }

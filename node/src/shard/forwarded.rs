@@ -3,11 +3,11 @@
 use mesh::{Pipe, wire::forward::What};
 use protocol::sid::Sid;
 
-/// A client's wish that an edge brought.
+/// A client request that an edge forwarded to this node.
 #[derive(Debug)]
 pub(crate) struct Forwarded {
     pub(crate) what: What,
-    /// A session of this life of this node, by its id.
+    /// The id of a session of this node's current incarnation.
     pub(crate) sid: Sid,
     pub(crate) pipe: Box<Pipe>,
 }

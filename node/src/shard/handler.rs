@@ -1,16 +1,16 @@
-//! Application logic inside the process: what a program that embeds a node does with its clients' events.
+//! The API for application logic that runs inside a node and handles its clients' events.
 //!
-//! How to read it: the trait [`Handler`] here; [`Socket`] is what its methods are given, and everything a program can do
-//! starts there; [`Broadcast`] is how it reaches many; [`Asked`] is how it learns what became of something; [`Node`] is how
-//! other threads come back to a socket, and with [`Speech`] speak without one. The built-in events (`builtin`) are written on nothing else.
+//! Implement [`Handler`]. Its methods get a [`Socket`], the starting point for every operation. [`Broadcast`] addresses
+//! many sockets, and [`Pending`] delivers the outcome of an operation. From other threads, [`Node`] reaches a socket
+//! and [`Emitter`] broadcasts without one. The built-in events are written on this same API.
 //!
 //! Invariants:
-//! - calls about one connection come one at a time, in the order its messages arrived, on the thread of its shard; that
-//!   thread serves thousands of other clients meanwhile, so a handler must not block;
-//! - calls never nest: what a handler starts, an answer or the end of a socket, is told when it has returned;
-//! - what a handler says to one socket leaves in the order it was said, behind the answer to CONNECT;
-//! - an event is answered at most once: an [`Ack`] is spent by answering;
-//! - a panic in a handler closes the connection it was called for, is counted, and does nothing else.
+//! - Calls for one connection are made one at a time, in the order of its messages, on its shard's thread. That thread
+//!   also serves thousands of other clients, so a handler must not block.
+//! - Calls never nest: an outcome or a disconnect that a handler causes is reported after it has returned.
+//! - Events emitted to one socket are sent in order, after the CONNECT reply.
+//! - An event is acknowledged at most once, because replying consumes its [`Ack`].
+//! - A panic in a handler is counted and closes the connection that it was called for. It has no other effect.
 
 mod audience;
 mod broadcast;
@@ -58,74 +58,75 @@ pub use crate::state::auth::{
 };
 pub use crate::state::refusal::{Code, Refused};
 
-/// What an embedding program does. Everything has a default, and the defaults together are a node without a program:
-/// every namespace is open to everybody, and of the events only the built-in ones are handled.
+/// The callbacks of an application that embeds a node. Every method has a default. With all defaults, the node behaves
+/// as it does without an application: every namespace is accepted, and only the built-in events are handled.
 ///
-/// One value serves all shards at once, hence `Sync`. An event is first looked up among the built-in ones (`room:join` and
-/// its like, `interface.md` 1.1); what is not built in comes here; what is not handled here is `unhandled_event`.
+/// One value serves all shards concurrently, so it must be `Sync`. Built-in events such as `room:join` are handled
+/// first. Other events are passed to [`Handler::on_event`], and are refused with `unhandled_event` if it does not
+/// handle them.
 pub trait Handler: Send + Sync + 'static {
-    /// Which protocol the program speaks. Asked once, when the node starts.
+    /// The protocol layer that the handler works at. Called once, when the node starts.
     fn layer(&self) -> Layer {
         Layer::SocketIo
     }
 
-    /// The node is about to serve clients. Who wants to speak unasked, later or from another thread, keeps `node`.
+    /// Called just before the node serves clients. Clone `node` to emit later or from another thread.
     fn on_start(&self, _node: &Node) {}
 
-    /// Headers of the request that opens a connection which [`Handler::admit`] wants to read, such as `cookie` or
-    /// `authorization`. Asked once, when the node starts. Every connection keeps a copy of these, and of no others.
+    /// The headers of a connection's first request that [`Handler::admit`] reads, such as `cookie` or `authorization`.
+    /// Called once, when the node starts. Every connection keeps a copy of these headers only.
     fn headers(&self) -> &'static [&'static str] {
         &[]
     }
 
-    /// Whether a namespace exists; who asks for one that does not is told `Invalid namespace`. The HTTP API asks too, on its own
-    /// thread.
+    /// Whether a namespace exists. A client that connects to any other gets `Invalid namespace`. The HTTP API also
+    /// calls this, on its own thread.
     fn accepts(&self, _namespace: &str) -> bool {
         true
     }
 
-    /// Who a client is, or why it may not enter the namespace: it is told so, and its connection goes on. By default whoever
-    /// the configuration takes it for ([`Handshake::identity`]).
+    /// Authenticates a client that connects to a namespace. A refused client gets the reason, and its connection stays
+    /// open. The default applies the configured authentication ([`Handshake::identity`]).
     fn admit(&self, client: &Handshake<'_>) -> Admission {
         client.identity().into()
     }
 
-    /// A socket joined its namespace, or came back to it ([`Socket::was_recovered`]). `auth` is the JSON object its client sent
-    /// along, as text.
+    /// Called when a socket has connected to its namespace or was recovered ([`Socket::was_recovered`]). `auth` is the
+    /// JSON text of the object that the client sent.
     fn on_connect(&self, _socket: &mut Socket<'_>, _auth: Option<&str>) {}
 
-    /// A socket sent an event. `ack` is there if its client waits for an answer.
+    /// Called for each event that a socket sends. `ack` is set if the client expects an acknowledgement.
     fn on_event(&self, _socket: &mut Socket<'_>, _event: &Event<'_>, ack: Option<Ack>) -> Handled {
         Handled::No(ack)
     }
 
-    /// A client asks to join a room (`room:join`).
+    /// Authorizes a client's `room:join`.
     fn on_join(&self, _socket: &mut Socket<'_>, _room: &str) -> Decision {
         Decision::Default
     }
 
-    /// A client comes back to its session, in which it had asked to join this room: may it still? Asked while it is nobody's
-    /// socket yet. Nobody is asked about rooms that the program itself took it into.
+    /// Authorizes a room again when a session is recovered, before the socket is connected. Called only for rooms that
+    /// the client joined itself, not for those that the handler joined it to.
     fn on_return(&self, socket: &mut Socket<'_>, room: &str) -> Decision {
         self.on_join(socket, room)
     }
 
-    /// A client asks to publish (`room:publish`).
+    /// Authorizes a client's `room:publish`.
     fn on_publish(&self, _socket: &mut Socket<'_>, _publish: &Publish<'_>) -> Decision {
         Decision::Default
     }
 
-    /// A socket is about to be gone. Nothing reaches it any more, but it still has its user and its rooms, so that the
-    /// others in them can be told. Not called for those that the end of the process cuts off.
+    /// Called when a socket disconnects. It can no longer receive anything, but still has its user and rooms, so the
+    /// other members can be notified. Not called for sockets that are still connected when the process exits.
     fn on_disconnect(&self, _socket: &mut Socket<'_>, _why: Departure) {}
 
-    /// A connection sent an Engine.IO message; what is returned goes back to it. Called at [`Layer::EngineIo`] only.
+    /// Called for each Engine.IO message, at [`Layer::EngineIo`] only. The returned message is sent back to the client.
     fn on_message(&self, _message: Message) -> Option<Message> {
         None
     }
 }
 
-/// The handler of a node that embeds no program.
+/// The handler of a node without an embedded application.
 #[derive(Clone, Copy, Debug)]
 pub struct NoHandler;
 
@@ -134,29 +135,29 @@ impl Handler for NoHandler {}
 /// The protocol whose messages a handler gets.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Layer {
-    /// Namespaces, events and acknowledgements: everything but [`Handler::on_message`].
+    /// Namespaces, events and acknowledgements. Every method except [`Handler::on_message`] is used.
     SocketIo,
-    /// Bare messages, text or binary: [`Handler::on_message`] and nothing else. There are no sockets and no rooms, and no
-    /// client has to join a namespace in time.
+    /// Raw text or binary messages, passed to [`Handler::on_message`] only. There are no sockets or rooms, and no
+    /// deadline for connecting to a namespace.
     EngineIo,
 }
 
-/// What a program says to a client that wants to enter a namespace. `Ok(identity).into()` and `Err(refused).into()` are two of
-/// its words.
+/// The handler's decision on a client that connects to a namespace. A `Result<Identity, Refused>` converts into it with
+/// `into()`.
 #[must_use]
 pub enum Admission {
-    /// It may, and this is who it is.
+    /// Admits the client with this identity.
     Admit(Identity),
-    /// It may; and when it is a socket, this is done first.
+    /// Admits the client, and runs the callback with its new socket before [`Handler::on_connect`].
     Welcome(Identity, Greeting),
-    /// It may not, and is told why.
+    /// Refuses the client and sends it the reason.
     Refuse(Refused),
-    /// Somebody else has to be asked. Of a client that asks again meanwhile only the newest wish counts. Until it is a socket
-    /// the one that `Later` shows is not connected.
+    /// Decides asynchronously. If the client sends another CONNECT for the namespace meanwhile, only the newest counts.
+    /// The socket passed to the callback is not connected yet.
     Later(Later<Admission>),
 }
 
-/// What is done with a socket as soon as its client is told that it is in.
+/// A callback that runs with a socket right after its client is sent the CONNECT reply.
 pub type Greeting = Box<dyn FnOnce(&mut Socket<'_>)>;
 
 impl From<Result<Identity, Refused>> for Admission {
@@ -165,46 +166,46 @@ impl From<Result<Identity, Refused>> for Admission {
     }
 }
 
-/// What became of an event.
+/// The result of handling an event.
 #[derive(Debug)]
 #[must_use]
 pub enum Handled {
-    /// It was this handler's, which answered if there was something to answer.
+    /// The handler processed the event, and is responsible for its ack.
     Yes,
-    /// Nobody knows it. The ack is given back, and its client is told `unhandled_event` (`interface.md` 1.1).
+    /// The handler does not know the event. It returns the ack, and the client gets `unhandled_event`.
     No(Option<Ack>),
-    /// That takes time, and what the same socket says next waits for it.
+    /// The event is handled asynchronously. Later events of the same socket wait for it.
     Later(Later<Handled>),
 }
 
-/// What a program says to something that a client wants to do.
+/// The handler's decision on whether a client may join or publish.
 #[derive(Debug)]
 #[must_use]
 pub enum Decision {
-    /// What the configuration says.
+    /// Leaves the decision to the configuration.
     Default,
-    /// It may, whatever the configuration says.
+    /// Allows the action, regardless of the configuration.
     Allow,
-    /// It may not, and is told why.
+    /// Refuses the client and sends it the reason.
     Refuse(Refused),
-    /// Somebody else has to be asked, and what the same socket says next waits for it.
+    /// Decides asynchronously. Later events of the same socket wait for the decision.
     Later(Later<Decision>),
 }
 
 impl Decision {
-    /// Whether nobody else need be asked.
+    /// Whether this is a definite allow or refuse.
     pub(crate) fn is_final(&self) -> bool {
         matches!(self, Decision::Allow | Decision::Refuse(_))
     }
 }
 
-/// Why a socket is gone.
+/// Why a socket disconnected.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Departure {
-    /// Its client left the namespace; the connection may go on.
+    /// The client left the namespace. The connection may stay open.
     Left,
-    /// The program sent it away ([`Socket::disconnect`]); the connection goes on.
+    /// The server disconnected the socket ([`Socket::disconnect`]). The connection stays open.
     Dismissed,
-    /// The connection ended.
+    /// The connection was closed.
     Closed(CloseReason),
 }

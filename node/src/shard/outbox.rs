@@ -1,10 +1,10 @@
-//! What waits to be written to one WebSocket: nothing, own bytes, or a stretch of a room's shared log.
+//! The write queue of one WebSocket: its own bytes, and ranges of the shared logs of rooms.
 //!
 //! Invariants:
-//! - bytes leave in the order they were given, whole frames only: a partial write is finished before anything else;
-//! - while the kernel takes everything, nothing is kept: the turn's bytes are written from the room's buffer itself;
-//! - what it does not take waits in a `Lag`, and everything later behind that;
-//! - every byte that left is counted once (`take_sent`), and no other.
+//! - Bytes are written in order and frames are never interleaved: a partial write is finished before anything else.
+//! - While the kernel accepts everything, nothing is queued: a turn's bytes are written directly from the room's log.
+//! - Bytes that the kernel does not accept wait in a `Lag`, and so does everything after them.
+//! - `take_sent` counts each written byte exactly once, and no others.
 
 mod lag;
 
@@ -19,52 +19,52 @@ use crate::shard::{
 use lag::Lag;
 pub(crate) use lag::behind_max;
 
-/// Bytes handed to the kernel in one call while catching up.
+/// Maximum bytes per write while catching up.
 const CATCH_UP_BYTES: usize = 256 * 1024;
-/// What the kernel is given at most so that a connection that is cut off can be told why: the rest of a message, or what TLS has
-/// encrypted ahead.
+/// Maximum bytes written to finish the current frame, or what TLS has already encrypted, so that a close frame can
+/// follow when a slow client is disconnected.
 const CUT_BYTES_MAX: usize = 128 * 1024;
 
-/// How far a write got.
+/// The result of a write.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Progress {
-    /// Everything left.
+    /// Everything was written.
     Done,
-    /// The kernel takes no more; somebody must wait until it does.
+    /// The kernel accepts no more; the caller must wait until the socket is writable.
     Blocked,
-    /// The log no longer has what the peer needs next.
+    /// The client is too slow: the log no longer has the bytes that it needs next, or the write timed out.
     Behind,
-    /// The peer is gone.
+    /// The connection is broken.
     Broken,
 }
 
-/// See the module.
+/// The output of one WebSocket that has not been written yet.
 #[derive(Debug, Default)]
 pub(crate) struct Outbox {
     own: Vec<u8>,
-    /// Apart: most have none, and what is written to thousands at a time has to be small.
+    /// Boxed because most connections do not lag, and a fan-out touches thousands of outboxes.
     lag: Option<Box<Lag>>,
-    /// Bytes that left and were not asked for.
+    /// Bytes written since the last `take_sent`.
     sent: u64,
 }
 
 impl Outbox {
-    /// Room for bytes that only this connection gets; they leave with the next `flush`.
+    /// The buffer for bytes that only this connection gets. The next `flush` writes them.
     pub(crate) fn own(&mut self) -> &mut Vec<u8> {
         &mut self.own
     }
 
-    /// Whether the connection is too far behind to be kept even for a moment.
+    /// Whether the backlog exceeds the hard limit, so that the connection must be closed now.
     pub(crate) fn is_over(&self, queue_bytes: usize) -> bool {
         self.lag.as_ref().is_some_and(|lag| lag.is_over(queue_bytes))
     }
 
-    /// To be asked once a second: whether it has been beyond `queue_bytes` for too long without catching up.
+    /// Whether the backlog has exceeded `queue_bytes` for too long without shrinking. Call once a second.
     pub(crate) fn stays_behind(&mut self, queue_bytes: usize) -> bool {
         self.lag.as_mut().is_some_and(|lag| lag.stays_behind(queue_bytes))
     }
 
-    /// Bytes that wait.
+    /// The size of the backlog in bytes.
     pub(crate) fn behind(&self) -> usize {
         self.lag.as_ref().map_or(0, |lag| lag.bytes())
     }
@@ -74,12 +74,12 @@ impl Outbox {
         self.lag.is_some()
     }
 
-    /// Bytes that left since the last call.
+    /// Returns the number of bytes written since the last call.
     pub(crate) fn take_sent(&mut self) -> u64 {
         std::mem::take(&mut self.sent)
     }
 
-    /// Writes the own bytes, or queues them behind what waits.
+    /// Writes the connection's own bytes, or appends them to the backlog.
     pub(crate) fn flush(&mut self, tcp: &Tcp) -> Progress {
         if self.own.is_empty() {
             return if self.is_lagging() { Progress::Blocked } else { Progress::Done };
@@ -88,7 +88,7 @@ impl Outbox {
         self.offer(tcp, &own, |lag, written| lag.push_own(&own, written))
     }
 
-    /// Writes frames that others get too; what the kernel does not take stays shared with them.
+    /// Writes frames shared with other connections. Bytes that the kernel does not accept are queued without a copy.
     pub(crate) fn write_shared(&mut self, tcp: &Tcp, frames: &Bytes) -> Progress {
         self.offer(tcp, frames, |lag, written| {
             lag.allow_for(frames);
@@ -96,9 +96,9 @@ impl Outbox {
         })
     }
 
-    /// Writes a stream's turn (`turn` stands in its log from `start` on), or notes that this connection is behind.
+    /// Writes a stream's turn, which starts at log position `start`, or queues a cursor to the unwritten part.
     ///
-    /// The flag says whether a cursor into the log was made: the log must then be kept (`Rooms::release` ends it).
+    /// The flag is set if a new cursor was created. The log must then be kept until `Rooms::release`.
     #[inline(always)]
     pub(crate) fn write_turn(&mut self, tcp: &Tcp, stream: StreamId, start: u64, turn: &[u8]) -> (Progress, bool) {
         let mut cursor = false;
@@ -109,7 +109,7 @@ impl Outbox {
         (progress, cursor)
     }
 
-    /// Writes frames behind all that was given before. If not all leave, `keep` is told how many bytes did.
+    /// Writes frames after all earlier output. If some remain unwritten, calls `keep` with the number of bytes written.
     #[inline(always)]
     fn offer(&mut self, tcp: &Tcp, frames: &[u8], keep: impl FnOnce(&mut Lag, usize)) -> Progress {
         if !self.own.is_empty()
@@ -128,7 +128,7 @@ impl Outbox {
         Progress::Blocked
     }
 
-    /// Catches up as far as the kernel lets it. Call when the socket is writable.
+    /// Writes as much of the backlog as the kernel accepts. Call when the socket is writable.
     pub(crate) fn catch_up(&mut self, tcp: &Tcp, rooms: &mut Rooms) -> Progress {
         while let Some(lag) = self.lag.as_mut().filter(|lag| !lag.is_empty()) {
             let Some(front) = lag.front(rooms) else { return Progress::Behind };
@@ -146,7 +146,7 @@ impl Outbox {
         self.flush(tcp)
     }
 
-    /// Gives up what waits but for the end of the frame that is under way; whether another frame can follow.
+    /// Discards the backlog except for the rest of the current frame. Returns whether another frame can follow.
     pub(crate) fn cut(&mut self, tcp: &Tcp, rooms: &mut Rooms) -> bool {
         let Some(lag) = self.lag.take() else { return true };
         let rest = lag.front_frames(rooms, tcp.encrypted_ahead()).filter(|rest| rest.len() <= CUT_BYTES_MAX);
@@ -156,7 +156,7 @@ impl Outbox {
         is_whole
     }
 
-    /// Leaves the kernel as much as it can hold, and gives up the rest.
+    /// Writes as much as the kernel can buffer, and discards the rest.
     pub(crate) fn finish(&mut self, tcp: &Tcp, rooms: &mut Rooms) {
         if self.flush(tcp) == Progress::Blocked {
             tcp.allow_unsent();
@@ -168,12 +168,13 @@ impl Outbox {
     }
 }
 
-/// What a failed write says of the peer: it is gone, unless it took nothing for as long as the kernel was told to be patient.
+/// Classifies a write error. A timeout means that the client read nothing for the whole TCP user timeout; any other
+/// error is a broken connection.
 fn lost(error: &io::Error) -> Progress {
     if error.kind() == io::ErrorKind::TimedOut { Progress::Behind } else { Progress::Broken }
 }
 
-/// A non-blocking write, counted in `sent`; 0 when the kernel takes nothing now.
+/// Writes without blocking and adds the count to `sent`. Returns 0 if the write would block.
 #[inline(always)]
 fn write(tcp: &Tcp, bytes: &[u8], sent: &mut u64) -> io::Result<usize> {
     match tcp.try_write(bytes) {
@@ -205,7 +206,7 @@ mod tests {
         util::conn_key::ConnKey,
     };
 
-    /// Two ends of a connection whose kernel takes little.
+    /// Returns both ends of a connection with a small send buffer.
     async fn sockets() -> (TcpStream, TcpStream) {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let near = TcpStream::connect(listener.local_addr().unwrap()).await.unwrap();
@@ -220,7 +221,7 @@ mod tests {
         (Tcp::plain(near), far)
     }
 
-    /// Gives a turn to the one member, as `fanout` does.
+    /// Writes a turn to the single member, as the fan-out does.
     fn turn(outbox: &mut Outbox, tcp: &Tcp, rooms: &mut Rooms, stream: StreamId, bytes: &[u8]) -> Progress {
         rooms.append(stream.room, &Bytes::copy_from_slice(bytes), Saying::default(), |_| Bytes::new()).unwrap();
         let (log, _) = rooms.lend(stream).unwrap();
@@ -232,7 +233,7 @@ mod tests {
 
     const MEMBER: ConnKey = ConnKey { index: 0, serial: 0 };
 
-    /// The stream for JSON of a room with one member.
+    /// Creates a room with one member and returns its JSON stream.
     fn stream(rooms: &mut Rooms, name: &str) -> StreamId {
         let room = rooms.find_or_create(&RoomKey::new("/", name));
         rooms.get_mut(room).unwrap().insert(MEMBER, Form::default());
@@ -268,7 +269,7 @@ mod tests {
                 turn(&mut outbox, &near, &mut rooms, if n % 3 == 0 { a } else { b }, &bytes);
             }
         }
-        assert!(outbox.is_lagging(), "the kernel took everything: nothing was tested");
+        assert!(outbox.is_lagging(), "the kernel accepted everything, so the test proves nothing");
         let read = async {
             let mut got = vec![0; expected.len()];
             far.read_exact(&mut got).await.unwrap();
@@ -284,7 +285,10 @@ mod tests {
         assert_eq!(outbox.take_sent(), expected.len() as u64);
         rooms.get_mut(a.room).unwrap().remove(&MEMBER);
         rooms.remove_if_unused(a.room);
-        assert!(!outbox.is_over(0) && rooms.find(&RoomKey::new("/", "a")).is_none(), "something is still held");
+        assert!(
+            !outbox.is_over(0) && rooms.find(&RoomKey::new("/", "a")).is_none(),
+            "a backlog or a room was not released"
+        );
     }
 
     #[tokio::test]
@@ -300,11 +304,11 @@ mod tests {
         assert_eq!(outbox.catch_up(&near, &mut rooms), Progress::Behind);
     }
 
-    /// Two ends of a connection, ours as a client's is.
+    /// Returns both ends of a connection, with the near end configured as for a real client.
     async fn client() -> (TcpStream, TcpStream) {
         let (near, far) = sockets().await;
         SockRef::from(&near).set_send_buffer_size(200 * 1024).unwrap();
-        // Or what is on its way could fill that, and leave no room for last words.
+        // Otherwise the bytes in flight could fill the send buffer and leave no room for the close frame.
         SockRef::from(&far).set_recv_buffer_size(64 * 1024).unwrap();
         tcp::limit_unsent(&near);
         (near, far)
@@ -335,9 +339,9 @@ mod tests {
         outbox.finish(&near, &mut rooms);
         near.shut_down_write();
         far.read_to_end(&mut got).await.unwrap();
-        let frames = got.strip_suffix(b"bye").expect("no last word");
-        assert!(frames.chunks(one.len()).all(|frame| frame == one), "a frame is torn");
-        assert!(frames.len() < 10_000 * one.len(), "nothing was cut");
+        let frames = got.strip_suffix(b"bye").expect("the closing bytes are missing");
+        assert!(frames.chunks(one.len()).all(|frame| frame == one), "a frame is incomplete");
+        assert!(frames.len() < 10_000 * one.len(), "nothing was discarded");
     }
 
     #[tokio::test]

@@ -7,17 +7,17 @@ use http_body_util::Full;
 use mesh::wire::forward::{Content, Word};
 use protocol::engine::{Revision, session::Refusal, v3::jsonp};
 
-/// The packet that answers a poll without saying anything (`protocol.md` 2), and the same for an old client (8).
+/// The Engine.IO noop packet, which ends a poll without data. `OLD_NOOP` is its Engine.IO 3 encoding.
 const NOOP: &str = "6";
 const OLD_NOOP: &str = "1:6";
 
-/// What bodies are.
+/// The `Content-Type` values of polling replies.
 const CONTENT_TEXT: &str = "text/plain; charset=UTF-8";
 const CONTENT_HTML: &str = "text/html";
 const CONTENT_JSON: &str = "application/json";
 const CONTENT_SCRIPT: &str = "text/javascript; charset=UTF-8";
 
-/// The answer to a polling request, made on the session's shard and sent by the one that has the connection.
+/// The reply to a polling request. The session's shard builds it, and the shard that holds the connection sends it.
 #[derive(Debug)]
 pub(crate) struct PollReply {
     status: StatusCode,
@@ -28,12 +28,12 @@ pub(crate) struct PollReply {
 }
 
 impl PollReply {
-    /// Packets for an open poll.
+    /// A reply that delivers packets to an open poll.
     pub(crate) fn packets(body: ByteString) -> PollReply {
         PollReply { status: StatusCode::OK, content_type: CONTENT_TEXT, body: body.into_bytes(), code: None }
     }
 
-    /// Ends a poll without saying anything.
+    /// A reply that ends a poll without data.
     pub(crate) fn noop(revision: Revision) -> PollReply {
         let body = match revision {
             Revision::V4 => NOOP,
@@ -42,29 +42,29 @@ impl PollReply {
         PollReply::packets(ByteString::from_static(body))
     }
 
-    /// Whether a client that did not get this answer has missed something. A noop only ends a poll.
+    /// Whether the client misses data if this reply is lost. A noop carries no data.
     pub(crate) fn matters(&self) -> bool {
         self.status == StatusCode::OK && self.body != NOOP && self.body != OLD_NOOP
     }
 
-    /// The answer to a POST that was taken.
+    /// The reply to an accepted POST.
     pub(crate) fn ok() -> PollReply {
         PollReply { status: StatusCode::OK, content_type: CONTENT_HTML, body: Bytes::from_static(b"ok"), code: None }
     }
 
-    /// The answer to a request whose body does not come.
+    /// The reply to a request whose body timed out.
     pub(crate) fn timed_out() -> PollReply {
         let status = StatusCode::REQUEST_TIMEOUT;
         PollReply { status, content_type: CONTENT_HTML, body: Bytes::new(), code: None }
     }
 
-    /// The answer to a request for which there is no room now.
+    /// A 503 reply for a request that the node has no capacity for.
     pub(crate) fn busy(why: &'static str) -> PollReply {
         let (status, content_type) = (StatusCode::SERVICE_UNAVAILABLE, CONTENT_TEXT);
         PollReply { status, content_type, body: Bytes::from_static(why.as_bytes()), code: None }
     }
 
-    /// What another node answered; `None` if no node answers like that.
+    /// Rebuilds a reply received from another node. `None` if the status is invalid.
     pub(crate) fn of_peer(status: u16, content: Content, code: Option<u8>, body: Bytes) -> Option<PollReply> {
         let status = StatusCode::from_u16(status).ok().filter(|status| status.as_u16() >= 200)?;
         let content_type = match content {
@@ -75,7 +75,7 @@ impl PollReply {
         Some(PollReply { status, content_type, body, code })
     }
 
-    /// The answer for another node: a word, and the body.
+    /// Splits the reply into a header and a body, for forwarding to another node.
     pub(crate) fn into_word(self) -> (Word, Bytes) {
         let content = match self.content_type {
             CONTENT_TEXT => Content::Text,
@@ -85,14 +85,14 @@ impl PollReply {
         (Word::Answer { status: self.status.as_u16(), content, code: self.code }, self.body)
     }
 
-    /// The answer to somebody who asked for a WebSocket, and cannot read a body in JSON: the bare text (`protocol.md` 5).
+    /// Converts a refusal for a WebSocket client, which expects the message as plain text instead of JSON.
     pub(crate) fn bare(self) -> PollReply {
         let text = [Refusal::UNKNOWN_SID, Refusal::BAD_REQUEST].into_iter().find(|refusal| refusal.code == self.code);
         let body = text.map_or(self.body, |refusal| Bytes::from_static(refusal.message.as_bytes()));
         PollReply { content_type: CONTENT_HTML, body, ..self }
     }
 
-    /// Packets as a script, for a page that polls by script tags and numbered its callback; whatever else as it is.
+    /// Wraps a successful reply in a JSONP script if there is a `callback`. Other replies are unchanged.
     pub(crate) fn for_callback(self, callback: Option<&str>) -> PollReply {
         match callback {
             Some(callback) if self.status == StatusCode::OK => {
@@ -103,7 +103,7 @@ impl PollReply {
         }
     }
 
-    /// The answer as HTTP.
+    /// Converts the reply to an HTTP response.
     pub(crate) fn into_response(self) -> Response<Full<Bytes>> {
         let mut response = Response::new(Full::new(self.body));
         *response.status_mut() = self.status;
@@ -111,7 +111,7 @@ impl PollReply {
         headers.insert(header::CONTENT_TYPE, HeaderValue::from_static(self.content_type));
         headers.insert(header::CACHE_CONTROL, HeaderValue::from_static("no-store"));
         if self.content_type == CONTENT_SCRIPT {
-            // It is a script and nothing else; and old browsers take one that repeats its address for an attack.
+            // Disable content sniffing, and the XSS filter of old browsers, which blocks scripts that echo their URL.
             headers.insert(header::X_CONTENT_TYPE_OPTIONS, HeaderValue::from_static("nosniff"));
             headers.insert(header::X_XSS_PROTECTION, HeaderValue::from_static("0"));
         }

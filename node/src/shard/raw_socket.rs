@@ -1,6 +1,7 @@
-//! The kernel's end of a client's connection; in tests it may be a byte stream in memory, of which there can be a million.
+//! The operating system socket of a client connection. Tests can substitute an in-memory stream, which scales to a
+//! million clients.
 //!
-//! Invariant: outside of tests this is the runtime's socket and nothing more.
+//! Invariant: outside tests, this is only a wrapper of tokio's `TcpStream`.
 
 use std::{
     hint::black_box,
@@ -12,7 +13,7 @@ use std::{
 use rustix::{io::Errno, net::SendFlags};
 use tokio::net::TcpStream;
 
-/// See the module.
+/// A client's socket: a TCP stream, or in tests an in-memory stream.
 #[derive(Debug)]
 pub(super) enum Socket {
     Kernel(TcpStream),
@@ -20,7 +21,7 @@ pub(super) enum Socket {
     Memory(std::sync::Arc<dyn Stream>),
 }
 
-/// A client in memory that takes all it is given, and is never hung up on.
+/// An in-memory client that accepts every write and is never disconnected.
 #[cfg(test)]
 pub(crate) trait Stream: std::fmt::Debug + Send + Sync {
     fn write(&self, bytes: &[u8]);
@@ -29,16 +30,16 @@ pub(crate) trait Stream: std::fmt::Debug + Send + Sync {
 }
 
 impl Socket {
-    /// For everything that only the kernel does.
+    /// Returns the TCP stream, for operations that in-memory streams do not support.
     pub(super) fn kernel(&self) -> &TcpStream {
         match self {
             Socket::Kernel(socket) => socket,
             #[cfg(test)]
-            Socket::Memory(stream) => panic!("{stream:?} is no socket"),
+            Socket::Memory(stream) => panic!("{stream:?} is not a TCP socket"),
         }
     }
 
-    /// Takes it off this thread's runtime.
+    /// Deregisters the socket from this thread's runtime.
     pub(super) fn into_std(self) -> io::Result<std::net::TcpStream> {
         match self {
             Socket::Kernel(socket) => socket.into_std(),
@@ -47,7 +48,7 @@ impl Socket {
         }
     }
 
-    /// Brings what a write reads into the processor's cache.
+    /// Prefetches the fields that a write reads into the CPU cache.
     pub(super) fn warm(&self) {
         match self {
             Socket::Kernel(socket) => _ = black_box(socket.as_raw_fd()),
@@ -56,8 +57,9 @@ impl Socket {
         }
     }
 
-    /// Asks the kernel itself: the runtime's record of what a socket takes is another piece of memory for each of thousands of
-    /// members. It learns that the socket is full, or nobody could wait for it.
+    /// Calls `send` directly, because checking tokio's readiness state would touch more memory for each of thousands of
+    /// members. A full socket is retried through tokio, which must see `WouldBlock` before a task can wait for
+    /// writability.
     #[inline(always)]
     pub(super) fn write(&self, bytes: &[u8]) -> io::Result<usize> {
         match self {

@@ -1,10 +1,12 @@
-//! Connection state recovery: what is kept of a session for its return, and whether a return can be whole (`semantics.md` 4).
+//! Connection state recovery: the stored state of a session, and the decision whether it can be recovered completely.
 //!
-//! A session's record is the newest frame of a room that no client can name ([`room_of`]): such a room is ordered, held by two
-//! nodes, handed over and taken over like any other, so the record is too. Nothing else keeps a session alive.
+//! A session's record is the newest frame of an internal room ([`room_of`]). That room is ordered, replicated, handed
+//! over and failed over like any other, and so is the record. A session needs no other stored state.
 //!
-//! Invariants: nothing here knows a connection, a clock or the mesh; `decide` says `recovered` only if every room can be proved
-//! complete, and every other outcome has its [`Reason`](crate::metrics::RecoveryResult).
+//! Invariants:
+//! - Nothing here depends on a connection, a clock or the mesh.
+//! - A session is recovered only if every room is provably complete. Every other outcome has its own
+//!   [`RecoveryResult`](crate::metrics::RecoveryResult).
 
 mod decide;
 mod record;
@@ -23,40 +25,41 @@ pub(crate) use token::{Positions, place};
 pub(crate) use crate::policy::recovery::{MISSED_MAX, RECORDS_KEPT, is_record};
 use crate::{config::Recovery, policy::recovery::RECORDS};
 
-/// Rooms that a session can come back to; with more it does not come back.
+/// Maximum number of rooms of a recoverable session. A session with more is not recovered.
 pub(crate) const ROOMS_MAX: usize = 32;
 /// Bytes of missed messages that a recovered session receives at most.
 pub(crate) const MISSED_BYTES_MAX: usize = 4 << 20;
 
-/// Bytes of a private id.
+/// The length of a private id in bytes.
 const PID_BYTES: usize = 16;
 
-/// The room of a session's record.
+/// The room that holds a session's record.
 pub(crate) fn room_of(namespace: &str, pid: &str) -> RoomKey {
     RoomKey::new(namespace, &format!("{RECORDS}{pid}"))
 }
 
-/// A private id of random bytes.
+/// Encodes random bytes as a private id.
 pub(crate) fn pid(random: [u8; PID_BYTES]) -> String {
     URL_SAFE_NO_PAD.encode(random)
 }
 
-/// What a client wants of recovery.
+/// The kind of recovery that a CONNECT requests.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Wish {
-    /// To be able to come back.
+    /// Start a new recoverable session.
     Begin,
-    /// To come back.
+    /// Recover an existing session.
     Return {
-        /// The private id it was given.
+        /// The private id that the client got when the session began.
         pid: String,
-        /// The last token it was given, or whatever it takes for one.
+        /// The last recovery token that the client received (its `offset`), not validated yet.
         token: Option<String>,
     },
 }
 
 impl Wish {
-    /// What the `auth` of a CONNECT says, where the namespace has it so; `None` = nothing.
+    /// Reads the intent from the `auth` of a CONNECT. Returns `None` if recovery is off for the namespace, or is
+    /// optional and was not requested.
     pub(crate) fn of(recovery: Recovery, auth: Option<&str>) -> Option<Wish> {
         #[derive(Default, Deserialize)]
         struct Auth<'a> {

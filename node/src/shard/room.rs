@@ -1,11 +1,12 @@
-//! The rooms that have members on one shard: who they are, and the logs that they are served from.
+//! The rooms that have members on one shard, and the logs from which those members are served.
 //!
 //! Invariants:
-//! - a room has a stream for each form that its members have, and one without members costs nothing; members whose events
-//!   end with a token are in none;
-//! - a frame's bytes are made and appended once per stream, whatever the number of members;
-//! - a log holds what a member was not given yet, and the bytes from its oldest cursor on as far as `log_bytes_max` allows;
-//! - a room lives while it has a member or a listener, a join under way, or a cursor into one of its logs.
+//! - A room has one stream per encoding that its members use, and a stream without members costs nothing. Recoverable
+//!   members are in no stream.
+//! - A frame is encoded and appended once per stream, regardless of the number of members.
+//! - A log holds the bytes that some member has not been sent, and those from its oldest cursor on, up to
+//!   `log_bytes_max`.
+//! - A room exists while it has a member, a listener, a pending join, or a cursor into one of its logs.
 
 mod stream;
 
@@ -21,28 +22,28 @@ use crate::{shard::listeners::Ear, util::conn_key::ConnKey};
 use stream::Marked;
 pub(crate) use stream::{Form, Log, Manner, Saying, Skip, Spoken, Stream, StreamId};
 
-/// What the key of a room for notices has in front of the room's name: no client can say it.
+/// The name prefix of the companion room for presence notices. Clients cannot use it in a room name.
 const NOTICES: char = '\u{1}';
 
-/// A room of this shard.
+/// The index of a room on this shard.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub(crate) struct RoomId(usize);
 
-/// One room of this shard.
+/// The members and streams of one room on this shard.
 #[derive(Debug)]
 pub(crate) struct Room {
     pub(crate) key: RoomKey,
-    /// Joins of this shard that the slot has not answered: while there are any, the slot is not told that we left.
+    /// The number of pending joins. The shard does not unsubscribe from the room while there are any.
     pub(crate) joining: usize,
-    /// What most clients read.
+    /// The stream for the default encoding, which most clients use.
     plain: Stream,
-    /// Of other forms, each while it has members or cursors.
+    /// The streams for other encodings, each kept while it has members or cursors.
     others: Vec<(Form, Stream)>,
-    /// Those whose events end with a token, while there are any.
+    /// The recoverable members, if there are any.
     marked: Option<Box<Marked>>,
-    /// The room of those who are told who comes and goes, while there is one.
+    /// The companion room of the members that receive presence notices, if there are any.
     notices: Option<RoomId>,
-    /// Those who listen without being in it.
+    /// Listeners, which receive the room's frames without being members.
     pub(crate) ears: Vec<Ear>,
 }
 
@@ -59,7 +60,7 @@ impl Room {
         }
     }
 
-    /// Whether clients know it as a room of theirs: no name of theirs is empty or begins with a control character.
+    /// Whether this is an ordinary room. Internal rooms have an empty name or start with a control character.
     fn is_named(&self) -> bool {
         !self.is_namespace() && !self.is_notices()
     }
@@ -73,7 +74,7 @@ impl Room {
         self.key.room().is_empty()
     }
 
-    /// Its members, whatever their form.
+    /// All members, in any encoding.
     pub(crate) fn members(&self) -> impl Iterator<Item = &ConnKey> {
         let marked = self.marked.iter().flat_map(|marked| marked.members.keys());
         self.streams().flat_map(Stream::members).chain(marked)
@@ -83,22 +84,23 @@ impl Room {
         std::iter::once(&self.plain).chain(self.others.iter().map(|(_, stream)| stream))
     }
 
-    /// The forms of its streams.
+    /// The encodings of the room's streams.
     pub(crate) fn forms(&self) -> SmallVec<[Form; 4]> {
         std::iter::once(Form::default()).chain(self.others.iter().map(|(form, _)| *form)).collect()
     }
 
-    /// Whether nobody is in it or listens to it.
+    /// Whether the room has neither members nor listeners.
     pub(crate) fn is_empty(&self) -> bool {
         self.ears.is_empty() && self.members().next().is_none()
     }
 
-    /// Whether a connection is in it.
+    /// Whether a connection is a member.
     pub(crate) fn contains(&self, member: &ConnKey) -> bool {
         self.is_marked(member) || self.streams().any(|stream| stream.contains(member))
     }
 
-    /// Takes in a connection of this form; whether it is new. Who once asked for positions gets them until it leaves.
+    /// Adds a member with this encoding, and returns whether it is new. A member that once requested positions gets
+    /// them until it leaves.
     pub(crate) fn insert(&mut self, member: ConnKey, form: Form) -> bool {
         let mut others = self.others.iter();
         if others.any(|(form, stream)| form.positions && stream.contains(&member)) {
@@ -111,24 +113,24 @@ impl Room {
         self.stream_mut(form).is_some_and(|stream| stream.insert(member)) && !was
     }
 
-    /// Takes in a connection whose events end with a token, and perhaps follow their position; whether it is new.
+    /// Adds a recoverable member, with position notices if `positions` is set. Returns whether it is new.
     pub(crate) fn insert_marked(&mut self, member: ConnKey, positions: bool) -> bool {
         let marked = self.marked.get_or_insert_default();
         let positions = positions || marked.members.get(&member).is_some_and(|had| *had);
         marked.members.insert(member, positions).is_none()
     }
 
-    /// The members whose events end with a token, each with whether they follow their position.
+    /// The recoverable members, each with whether it gets position notices.
     pub(crate) fn marked(&self) -> impl Iterator<Item = (ConnKey, bool)> {
         self.marked.iter().flat_map(|marked| &marked.members).map(|(member, positions)| (*member, *positions))
     }
 
-    /// Whether a connection is among them.
+    /// Whether a connection is a recoverable member.
     pub(crate) fn is_marked(&self, member: &ConnKey) -> bool {
         self.marked.as_ref().is_some_and(|marked| marked.members.contains_key(member))
     }
 
-    /// Lets a connection go; whether it was in.
+    /// Removes a connection, and returns whether it was a member.
     pub(crate) fn remove(&mut self, member: &ConnKey) -> bool {
         let mut streams = std::iter::once(&mut self.plain).chain(self.others.iter_mut().map(|(_, stream)| stream));
         let was = streams.any(|stream| stream.remove(member));
@@ -137,7 +139,7 @@ impl Room {
         was || marked
     }
 
-    /// The stream of this form, if it has members or cursors.
+    /// The stream for this encoding, if it has members or cursors.
     pub(crate) fn stream(&self, form: Form) -> Option<&Stream> {
         if form == Form::default() {
             return Some(&self.plain);
@@ -162,40 +164,40 @@ impl Room {
     }
 }
 
-/// See the module.
+/// All rooms of one shard, and the queues of those with undelivered messages.
 #[derive(Debug, Default)]
 pub(crate) struct Rooms {
     rooms: Slab<Room>,
     by_key: HashMap<RoomKey, RoomId>,
-    /// Streams that have something for members, those that waited longest first.
+    /// Streams with undelivered messages, longest waiting first.
     behind: VecDeque<StreamId>,
-    /// Rooms that have something for marked members.
+    /// Rooms with undelivered messages for recoverable members.
     dirty_marked: Vec<RoomId>,
     log_bytes_max: usize,
 }
 
 impl Rooms {
-    /// No rooms; a laggard further behind than `log_bytes_max` cannot catch up any more.
+    /// Creates an empty set of rooms. A client that lags by more than `log_bytes_max` cannot catch up.
     pub(crate) fn new(log_bytes_max: usize) -> Rooms {
         Rooms { log_bytes_max, ..Rooms::default() }
     }
 
-    /// From now on a laggard may be as far behind as this.
+    /// Sets how many bytes a client may lag behind.
     pub(crate) fn set_log_bytes_max(&mut self, log_bytes_max: usize) {
         self.log_bytes_max = log_bytes_max;
     }
 
-    /// Rooms of this shard, those of whole namespaces left out.
+    /// The number of rooms on this shard, excluding internal ones.
     pub(crate) fn count(&self) -> usize {
         self.rooms.iter().filter(|(_, room)| room.is_named()).count()
     }
 
-    /// The room, if anybody here is in it or joins it.
+    /// Finds a room that exists on this shard.
     pub(crate) fn find(&self, key: &RoomKey) -> Option<RoomId> {
         self.by_key.get(key).copied()
     }
 
-    /// The room, made if need be.
+    /// Finds a room, creating it if necessary.
     pub(crate) fn find_or_create(&mut self, key: &RoomKey) -> RoomId {
         if let Some(room) = self.find(key) {
             return room;
@@ -205,12 +207,12 @@ impl Rooms {
         id
     }
 
-    /// The room beside `id` whose members are told who comes to it and leaves it.
+    /// The companion room whose members receive the presence notices of room `id`.
     pub(crate) fn notices_of(&self, id: RoomId) -> Option<RoomId> {
         self.get(id)?.notices
     }
 
-    /// As `notices_of`, made if need be.
+    /// As `notices_of`, creating the room if necessary.
     pub(crate) fn notices_or_create(&mut self, id: RoomId) -> Option<RoomId> {
         let key = &self.get(id)?.key;
         let key = RoomKey::new(key.namespace(), &format!("{NOTICES}{}", key.room()));
@@ -219,17 +221,17 @@ impl Rooms {
         Some(notices)
     }
 
-    /// The room of a valid id.
+    /// The room with this id.
     pub(crate) fn get(&self, id: RoomId) -> Option<&Room> {
         self.rooms.get(id.0)
     }
 
-    /// The room of a valid id.
+    /// The room with this id.
     pub(crate) fn get_mut(&mut self, id: RoomId) -> Option<&mut Room> {
         self.rooms.get_mut(id.0)
     }
 
-    /// The stream of a valid id.
+    /// The stream with this id.
     pub(crate) fn stream(&self, id: StreamId) -> Option<&Stream> {
         self.get(id.room)?.stream(id.form)
     }
@@ -238,10 +240,11 @@ impl Rooms {
         self.get_mut(id.room)?.stream_mut(id.form)
     }
 
-    /// Adds a frame to each stream that has members; `position` is the notice of its place for those who want it.
+    /// Appends a frame to each stream that has members. `position` builds the position notice for the members that
+    /// requested it.
     ///
     /// # Errors
-    /// The payload is none of ours and cannot be written for every parser; members with JSON get it all the same.
+    /// The payload is malformed and cannot be transcoded for another parser. JSON members still get it.
     pub(crate) fn append(
         &mut self,
         id: RoomId,
@@ -267,7 +270,7 @@ impl Rooms {
             }
             // A notice such as `room:gap` is neither ordered nor volatile, and has no position.
             let json = if form.positions && (saying.at.is_some() || saying.volatile) {
-                // As one: whoever gets the notice gets the event right behind it.
+                // Concatenated, so that the event directly follows its notice and both are skipped together.
                 positioned.get_or_insert_with(|| [&position(&room.key), payload].map(|part| &part[..]).concat().into())
             } else {
                 payload
@@ -283,12 +286,12 @@ impl Rooms {
         Ok(())
     }
 
-    /// Rooms that have something for marked members.
+    /// Takes the list of rooms with undelivered messages for recoverable members.
     pub(crate) fn take_dirty_marked(&mut self) -> Vec<RoomId> {
         std::mem::take(&mut self.dirty_marked)
     }
 
-    /// Takes what a room has for its marked members.
+    /// Takes a room's undelivered messages for its recoverable members.
     pub(crate) fn take_spoken(&mut self, id: RoomId) -> Vec<Spoken> {
         self.get_mut(id)
             .and_then(|room| room.marked.as_mut())
@@ -296,45 +299,45 @@ impl Rooms {
             .unwrap_or_default()
     }
 
-    /// Whether a stream has something for members.
+    /// Whether any stream has undelivered messages.
     pub(crate) fn are_behind(&self) -> bool {
         !self.behind.is_empty()
     }
 
-    /// The stream that has waited longest to be served; `served` has to follow.
+    /// Dequeues the stream that has waited longest. The caller must then call `served`.
     pub(crate) fn next_behind(&mut self) -> Option<StreamId> {
         self.behind.pop_front()
     }
 
-    /// A stream of `next_behind` was served, or some of its members were: the others wait behind those of other streams.
+    /// Finishes serving a stream from `next_behind`. If members are left, the stream goes to the back of the queue.
     pub(crate) fn served(&mut self, id: StreamId) {
         if self.stream_mut(id).is_some_and(Stream::requeue) {
             self.behind.push_back(id);
         }
     }
 
-    /// Bytes that some member of a stream was not given.
+    /// The number of bytes that at least one member of a stream has not been sent.
     pub(crate) fn waits_with(&self, id: StreamId) -> u64 {
         self.stream(id).map_or(0, Stream::waits_with)
     }
 
-    /// Lends a stream's log, which `give_back` has to return, and how many deliveries nobody has counted yet; `None` if
-    /// everybody has everything.
+    /// Lends a stream's log, with the number of deliveries not counted yet. The log must be returned with `give_back`.
+    /// Returns `None` if all members are up to date.
     pub(crate) fn lend(&mut self, id: StreamId) -> Option<(Log, u64)> {
         self.stream_mut(id).filter(|stream| stream.waits_with() > 0).map(Stream::lend)
     }
 
-    /// The stream's next member to serve, and how far it is; `None` when the round is over.
+    /// The stream's next member to serve and its log position, or `None` when the round is over.
     pub(crate) fn next_member(&mut self, id: StreamId, end: u64) -> Option<(ConnKey, u64)> {
         self.stream_mut(id)?.next(end)
     }
 
-    /// How far a member is, if there is something for it; it counts as served.
+    /// Marks one member as served, and returns its previous log position if it was behind `end`.
     pub(crate) fn take_member(&mut self, id: StreamId, member: &ConnKey, end: u64) -> Option<u64> {
         self.stream_mut(id)?.take(member, end)
     }
 
-    /// Takes a log back, which so many new cursors need, and ends the round if it is over.
+    /// Returns a lent log, registers the new cursors into it, and ends the round if `is_over`.
     pub(crate) fn give_back(&mut self, id: StreamId, log: Log, new_cursors: usize, is_over: bool) {
         let log_bytes_max = self.log_bytes_max;
         let Some(stream) = self.stream_mut(id) else { return };
@@ -344,12 +347,12 @@ impl Rooms {
         }
     }
 
-    /// The log's bytes in `from..to`; `None` if it no longer goes back that far.
+    /// The log's bytes in `from..to`, or `None` if they were already discarded.
     pub(crate) fn log(&self, id: StreamId, from: u64, to: u64) -> Option<&[u8]> {
         self.stream(id)?.read(from..to)
     }
 
-    /// One cursor less.
+    /// Releases one cursor into a stream's log.
     pub(crate) fn release(&mut self, id: StreamId) {
         if let Some(stream) = self.stream_mut(id) {
             stream.release();
@@ -360,7 +363,7 @@ impl Rooms {
         self.remove_if_unused(id.room);
     }
 
-    /// Forgets the room if nothing keeps it.
+    /// Removes a room if it is no longer in use.
     pub(crate) fn remove_if_unused(&mut self, id: RoomId) {
         if self.get(id).is_some_and(Room::is_unused) {
             let room = self.rooms.remove(id.0);

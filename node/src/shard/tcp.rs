@@ -1,11 +1,12 @@
-//! A client's TCP connection below its WebSocket, with TLS over it or without, behind the same calls that never wait.
+//! The TCP connection under a client's WebSocket, with or without TLS, behind one non-blocking interface.
 //!
 //! Invariants:
-//! - bytes count as written only when all that became of them is the kernel's: ciphertext that waits is a blocked socket;
-//! - whoever was told that part of his bytes was not written offers that part again, as the next bytes of all: some of it
-//!   is encrypted already and is skipped then;
-//! - what waits inside is bounded: 64 KiB of ciphertext on the way out, one record on the way in;
-//! - a plain socket costs what it cost without this type: one look at an absent pointer.
+//! - Bytes count as written only when the kernel has all of their ciphertext. Buffered ciphertext means that the socket
+//!   is blocked.
+//! - After a partial write, the caller must pass the unwritten bytes first in its next write. Those that are already
+//!   encrypted are skipped then.
+//! - Internal buffers are bounded: 64 KiB of outgoing ciphertext and one incoming record.
+//! - For a plain socket, the only overhead is one null pointer check.
 
 use std::{
     cell::RefCell,
@@ -22,23 +23,24 @@ use tokio_rustls::rustls::ServerConnection;
 
 use super::raw_socket::Socket;
 
-/// What may wait unsent in the kernel before it begins no further segment for a client. Left alone it takes megabytes, a copy for
-/// each member that does not read, where no limit and no metric sees them. What is on its way is not counted, so a long line stays full.
+/// The most unsent bytes that the kernel queues for a client before it starts no further segment. By default it buffers
+/// megabytes for each member that does not read, invisible to limits and metrics. Bytes in flight do not count, so a
+/// high-latency link stays full.
 const UNSENT_BYTES: u32 = 16 * 1024;
 
-/// Keeps what a client is behind out of the kernel (`TCP_NOTSENT_LOWAT`). A socket that refuses works all the same.
+/// Limits the unsent bytes that the kernel buffers (`TCP_NOTSENT_LOWAT`). The socket still works if this fails.
 pub(crate) fn limit_unsent(socket: &TcpStream) {
     let _ = SockRef::from(socket).set_tcp_notsent_lowat(UNSENT_BYTES);
 }
 
-/// See the module.
+/// A client's TCP connection, with optional TLS.
 #[derive(Debug)]
 pub(crate) struct Tcp {
     socket: Socket,
     tls: Option<Box<RefCell<Tls>>>,
 }
 
-/// One on its way to another thread.
+/// A connection that is registered with no runtime, so that it can move to another thread.
 #[derive(Debug)]
 pub(crate) struct Detached {
     socket: std::net::TcpStream,
@@ -46,47 +48,48 @@ pub(crate) struct Detached {
 }
 
 impl Tcp {
-    /// Bytes as they are.
+    /// Wraps a socket without TLS.
     pub(crate) fn plain(socket: TcpStream) -> Tcp {
         Tcp { socket: Socket::Kernel(socket), tls: None }
     }
 
-    /// Bytes that never leave this thread.
+    /// Wraps an in-memory stream.
     #[cfg(test)]
     pub(crate) fn in_memory(stream: std::sync::Arc<dyn super::raw_socket::Stream>) -> Tcp {
         Tcp { socket: Socket::Memory(stream), tls: None }
     }
 
-    /// Two ends of a connection inside this process: ours, and one for whoever carries its bytes elsewhere.
+    /// Creates an in-process connection. The first end is for the session, the second for the task that relays its
+    /// bytes.
     ///
     /// # Errors
-    /// The system has no descriptors.
+    /// No file descriptors are available.
     pub(crate) fn pair() -> io::Result<(Tcp, UnixStream)> {
         let (ours, theirs) = std::os::unix::net::UnixStream::pair()?;
         ours.set_nonblocking(true)?;
         theirs.set_nonblocking(true)?;
-        // Only what all stream sockets do alike is done with it: read, write, wait, shut down.
+        // A Unix socket can stand in for TCP here, because it is only read, written, polled and shut down.
         let ours = std::net::TcpStream::from(OwnedFd::from(ours));
         Ok((Tcp::plain(TcpStream::from_std(ours)?), UnixStream::from_std(theirs)?))
     }
 
-    /// Bytes through a TLS connection whose handshake is over.
+    /// Wraps a TLS connection whose handshake is complete.
     pub(crate) fn tls(socket: TcpStream, connection: ServerConnection) -> Tcp {
-        // Nobody knows here whether decrypted bytes are left of the request: the first read tells.
+        // Decrypted bytes may remain after the HTTP request. The first read finds out.
         let tls = Tls { connection, encrypted: 0, decrypted: true };
         Tcp { socket: Socket::Kernel(socket), tls: Some(Box::new(RefCell::new(tls))) }
     }
 
-    /// Brings what a write reads into the processor's cache.
+    /// Prefetches the fields that a write reads into the CPU cache.
     pub(crate) fn warm(&self) {
         self.socket.warm();
         black_box(self.tls.is_some());
     }
 
-    /// Writes what the kernel takes now.
+    /// Writes as many bytes as the kernel accepts without blocking.
     ///
     /// # Errors
-    /// `WouldBlock` when that is nothing; any other error ends it.
+    /// `WouldBlock` if it accepts none. Any other error is fatal for the connection.
     #[inline(always)]
     pub(crate) fn try_write(&self, bytes: &[u8]) -> io::Result<usize> {
         match &self.tls {
@@ -95,20 +98,21 @@ impl Tcp {
         }
     }
 
-    /// Of the bytes that were not written, so many will leave whatever is offered next.
+    /// The number of unwritten bytes that are already encrypted. They will be sent regardless of what the next write
+    /// passes.
     pub(crate) fn encrypted_ahead(&self) -> usize {
         self.tls.as_ref().map_or(0, |tls| tls.borrow().encrypted)
     }
 
-    /// Undoes [`limit_unsent`], for last words: nobody will be there to offer them again.
+    /// Undoes [`limit_unsent`] for the final write before closing, which is not retried.
     pub(crate) fn allow_unsent(&self) {
         let _ = SockRef::from(self.socket.kernel()).set_tcp_notsent_lowat(i32::MAX.unsigned_abs());
     }
 
-    /// Reads what is there; 0 is the end.
+    /// Reads the available bytes. Returns 0 at the end of the stream.
     ///
     /// # Errors
-    /// `WouldBlock` when nothing is there; any other error ends it.
+    /// `WouldBlock` if no bytes are available. Any other error is fatal for the connection.
     pub(crate) fn try_read(&self, buffer: &mut [u8]) -> io::Result<usize> {
         match &self.tls {
             None => self.socket.read(buffer),
@@ -116,12 +120,12 @@ impl Tcp {
         }
     }
 
-    /// Whether the kernel has more for TLS, whose reads end with a record however much room they are given.
+    /// Whether the kernel holds more TLS input. A TLS read stops at the end of a record, however large the buffer is.
     pub(crate) fn has_ciphertext(&self) -> bool {
         self.tls.is_some() && rustix::io::ioctl_fionread(self.socket.kernel()).is_ok_and(|bytes| bytes > 0)
     }
 
-    /// Whether a read may bring something.
+    /// Polls for read readiness, including bytes that are already decrypted.
     pub(crate) fn poll_read_ready(&self, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         if self.tls.as_ref().is_some_and(|tls| tls.borrow().decrypted) {
             return Poll::Ready(Ok(()));
@@ -129,17 +133,17 @@ impl Tcp {
         self.socket.poll_read_ready(cx)
     }
 
-    /// Completes when a read may bring something. Cancel safe.
+    /// Waits until a read may return data. Cancel safe.
     pub(crate) async fn readable(&self) -> io::Result<()> {
         std::future::poll_fn(|cx| self.poll_read_ready(cx)).await
     }
 
-    /// Completes when the kernel takes bytes. Cancel safe.
+    /// Waits until the socket is writable. Cancel safe.
     pub(crate) async fn writable(&self) -> io::Result<()> {
         self.socket.kernel().writable().await
     }
 
-    /// Tells the peer that nothing follows.
+    /// Shuts down the write half, after sending `close_notify` if TLS is used.
     pub(crate) fn shut_down_write(&self) {
         if let Some(tls) = &self.tls {
             tls.borrow_mut().say_goodbye(&self.socket);
@@ -147,32 +151,32 @@ impl Tcp {
         let _ = SockRef::from(self.socket.kernel()).shutdown(Shutdown::Write);
     }
 
-    /// Takes it off this thread.
+    /// Deregisters the connection from this thread's runtime.
     ///
     /// # Errors
-    /// The runtime does not let go of the socket; it is closed.
+    /// Deregistration failed. The socket is closed.
     pub(crate) fn detach(self) -> io::Result<Detached> {
         Ok(Detached { socket: self.socket.into_std()?, tls: self.tls })
     }
 }
 
 impl Detached {
-    /// Brings it to this thread.
+    /// Registers the connection with this thread's runtime.
     ///
     /// # Errors
-    /// The runtime does not take the socket; it is closed.
+    /// Registration failed. The socket is closed.
     pub(crate) fn attach(self) -> io::Result<Tcp> {
         Ok(Tcp { socket: Socket::Kernel(TcpStream::from_std(self.socket)?), tls: self.tls })
     }
 }
 
-/// TLS over a connection.
+/// The TLS state of a connection.
 #[derive(Debug)]
 struct Tls {
     connection: ServerConnection,
-    /// Of the bytes that will be offered next, so many are encrypted already and wait for the kernel.
+    /// The number of bytes at the start of the next write that are already encrypted and buffered.
     encrypted: usize,
-    /// There may be decrypted bytes to read.
+    /// Whether decrypted bytes may be waiting to be read.
     decrypted: bool,
 }
 
@@ -197,7 +201,7 @@ impl Tls {
         }
     }
 
-    /// Gives ciphertext to the kernel; whether it took all.
+    /// Writes buffered ciphertext to the socket. Returns whether all of it was written.
     fn push(&mut self, socket: &Socket) -> io::Result<bool> {
         while self.connection.wants_write() {
             match self.connection.write_tls(&mut Kernel(socket)) {
@@ -213,13 +217,13 @@ impl Tls {
         loop {
             match self.connection.reader().read(buffer) {
                 Err(error) if error.kind() == io::ErrorKind::WouldBlock => self.decrypted = false,
-                // An end without goodbye: the WebSocket's own closing tells whether something is missing.
+                // EOF without `close_notify`. The WebSocket closing handshake detects truncation.
                 Err(error) if error.kind() == io::ErrorKind::UnexpectedEof => return Ok(0),
                 read => return read,
             }
             self.connection.read_tls(&mut Kernel(socket))?;
             let state = self.connection.process_new_packets();
-            // What TLS itself answers, an alert for example. If it has to wait it leaves before the next write.
+            // Flush what TLS itself sends, such as an alert. If the socket is full, it is sent before the next write.
             let pushed = self.push(socket);
             self.decrypted = state.map_err(io::Error::other)?.plaintext_bytes_to_read() > 0;
             pushed?;
@@ -228,12 +232,12 @@ impl Tls {
 
     fn say_goodbye(&mut self, socket: &Socket) {
         self.connection.send_close_notify();
-        // The last words of a connection that is given up; there is nobody to tell that they did not leave.
+        // Best effort: the connection is closing, so a failure has no consequence.
         let _ = self.push(socket);
     }
 }
 
-/// A socket as the TLS library wants it.
+/// Adapts a socket to the `Read` and `Write` traits that rustls requires.
 struct Kernel<'a>(&'a Socket);
 
 impl Read for Kernel<'_> {
@@ -248,7 +252,7 @@ impl Write for Kernel<'_> {
     }
 
     fn write_vectored(&mut self, bytes: &[IoSlice<'_>]) -> io::Result<usize> {
-        // As `write`: after `allow_unsent` the runtime's record is out of date.
+        // Bypass tokio as `write` does: its readiness state is stale after `allow_unsent`.
         match SockRef::from(self.0.kernel()).send_vectored(bytes) {
             Err(error) if error.kind() == io::ErrorKind::WouldBlock => self.0.kernel().try_write_vectored(bytes),
             sent => sent,
@@ -274,7 +278,7 @@ pub(crate) mod tests {
 
     use super::*;
 
-    /// TLS between two sockets: our side as the server, the other as a client that trusts us.
+    /// Sets up TLS between two sockets, with `near` as the server and `far` as a client that trusts it.
     pub(crate) async fn encrypted(near: TcpStream, far: TcpStream) -> (Tcp, client::TlsStream<TcpStream>) {
         let made = rcgen::generate_simple_self_signed(["localhost".to_owned()]).unwrap();
         let key = PrivateKeyDer::try_from(made.signing_key.serialize_der()).unwrap();
@@ -348,11 +352,11 @@ pub(crate) mod tests {
         while let Ok(written) = near.try_write(&sent[at..]) {
             at += written;
         }
-        assert!(at < sent.len(), "the kernel took everything: nothing was tested");
+        assert!(at < sent.len(), "the kernel accepted all bytes, so no partial write was tested");
         let write = async {
             while at < sent.len() {
                 near.writable().await.unwrap();
-                // Offered in another cut than before: what is encrypted already is skipped all the same.
+                // Retry with a different length: bytes that are already encrypted must still be skipped.
                 let until = sent.len().min(at + 70_000);
                 at += near.try_write(&sent[at..until]).unwrap_or(0);
             }

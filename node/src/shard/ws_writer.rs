@@ -1,10 +1,12 @@
-//! The WebSocket of a connection, as a candidate or as its transport: the only thing that writes to it.
+//! The write side of a connection's WebSocket, whether it is an upgrade candidate or the transport. Nothing else writes
+//! to it.
 //!
 //! Invariants:
-//! - every write ends in `settle`, which alone counts who lags, starts the wait for the kernel, and says when it is too late;
-//! - somebody waits for the kernel (`Next::Await`) exactly while the wire lags;
-//! - a wire that is taken out of its connection is ended (`close`, `end`): its cursors are released and its tasks, which
-//!   hold the same `Line`, learn of it and stop.
+//! - Every write ends in `finish_write`, the only place that counts lagging connections, starts the wait for
+//!   writability, and detects a backlog over its limit.
+//! - A task waits for writability (`Next::Await`) exactly while the wire lags.
+//! - A wire that is removed from its connection is ended with `close` or `end`. That releases its cursors and stops its
+//!   tasks, which hold the same `WireHandle`.
 
 use std::{
     cell::{Cell, RefCell},
@@ -25,12 +27,12 @@ use crate::shard::{
     tcp::Tcp,
 };
 
-/// What a wire shares with the tasks that wait for its socket.
+/// The state that a `Wire` shares with the tasks that wait on its TCP socket.
 #[derive(Debug)]
 pub(crate) struct Line {
     tcp: Tcp,
     ended: Cell<bool>,
-    /// Told once, when it has.
+    /// Notified once, when the wire ends.
     end: Notify,
     /// The socket must not be read for now.
     paused: Cell<bool>,
@@ -39,7 +41,7 @@ pub(crate) struct Line {
 }
 
 impl Line {
-    /// The socket; only the wire writes to it.
+    /// The TCP socket. Only the `Wire` writes to it.
     pub(crate) fn tcp(&self) -> &Tcp {
         &self.tcp
     }
@@ -79,7 +81,7 @@ impl Line {
         }
     }
 
-    /// Reads until the peer has closed too, and throws it away. Cancel safe.
+    /// Reads and discards input until the peer closes its side. Cancel safe.
     pub(crate) async fn discard(&self) {
         while self.tcp.readable().await.is_ok() {
             match discard_some(&self.tcp) {
@@ -92,38 +94,38 @@ impl Line {
     }
 }
 
-/// Apart from the task, so that the buffer does not live in it while it waits.
+/// A separate function, so that the buffer is not stored in the waiting future.
 fn discard_some(tcp: &Tcp) -> io::Result<usize> {
     tcp.try_read(&mut [0; 4096])
 }
 
-/// What has to follow a write.
+/// The action that the caller must take after a write.
 #[derive(Debug)]
 #[must_use]
 pub(crate) enum Next {
-    /// Nothing.
+    /// No action is needed.
     Nothing,
-    /// Somebody has to wait until the kernel takes more, and say so to `catch_up`.
+    /// Wait until the socket is writable, then call `catch_up`.
     Await(Rc<Line>),
-    /// The peer is too far behind to be kept.
+    /// Close the connection, because the client lags too far.
     Behind,
-    /// The peer is gone.
+    /// Close the connection, because it is broken.
     Lost,
 }
 
-/// See the module.
+/// The write side of one WebSocket, with its queue of unwritten output.
 #[derive(Debug)]
 pub(crate) struct Wire {
     line: Rc<Line>,
     outbox: Outbox,
-    /// It is counted among those that lag.
+    /// Whether the wire is counted as lagging in the metrics.
     lags: bool,
-    /// Messages leave by it. The session knows that too, and is another piece of memory.
+    /// Whether this WebSocket is the transport. Duplicates the session's state, so that a fan-out avoids a cache miss.
     is_transport: bool,
 }
 
 impl Wire {
-    /// A candidate that writes to this socket.
+    /// Creates an upgrade candidate that writes to this socket.
     pub(crate) fn new(tcp: Tcp) -> Wire {
         let line = Rc::new(Line {
             tcp,
@@ -135,58 +137,58 @@ impl Wire {
         Wire { line, outbox: Outbox::default(), lags: false, is_transport: false }
     }
 
-    /// From now on it is no candidate any more.
+    /// Makes this WebSocket the connection's transport.
     pub(crate) fn become_transport(&mut self) {
         self.is_transport = true;
     }
 
-    /// Whether messages leave by it.
+    /// Whether this WebSocket is the connection's transport.
     pub(crate) fn is_transport(&self) -> bool {
         self.is_transport
     }
 
-    /// What its tasks get.
+    /// The handle that the wire's tasks hold.
     pub(crate) fn line(&self) -> &Rc<Line> {
         &self.line
     }
 
-    /// Whether this is its line.
+    /// Whether `handle` belongs to this wire.
     pub(crate) fn is(&self, line: &Rc<Line>) -> bool {
         Rc::ptr_eq(&self.line, line)
     }
 
-    /// Whether it takes less than it is given.
+    /// Whether the wire has a backlog that the kernel has not accepted.
     pub(crate) fn lags(&self) -> bool {
         self.lags
     }
 
-    /// Brings what a write reads into the processor's cache.
+    /// Prefetches the fields that a write reads into the CPU cache.
     pub(crate) fn warm(&self) {
         black_box((self.is_transport, self.outbox.is_lagging()));
         self.line.tcp.warm();
     }
 
-    /// Room for frames that only this client gets; they leave with the next `flush`.
+    /// The buffer for frames that only this client gets. The next `flush` writes them.
     pub(crate) fn own(&mut self) -> &mut Vec<u8> {
         self.outbox.own()
     }
 
-    /// Writes its own frames.
+    /// Writes the connection's own frames.
     pub(crate) fn flush(&mut self, queue_bytes: usize, tally: &mut Tally) -> Next {
         let progress = self.outbox.flush(&self.line.tcp);
         self.settle(progress, queue_bytes, tally)
     }
 
-    /// Writes frames that others may get too, behind its own.
+    /// Writes frames shared with other connections, after the connection's own.
     pub(crate) fn write_shared(&mut self, frames: &Bytes, queue_bytes: usize, tally: &mut Tally) -> Next {
         tally.writes += u64::from(!self.lags);
         let progress = self.outbox.write_shared(&self.line.tcp, frames);
         self.settle(progress, queue_bytes, tally)
     }
 
-    /// Writes a stream's turn (`turn` stands in its log from `start` on).
+    /// Writes a stream's turn, which starts at log position `start`.
     ///
-    /// The flag says whether a cursor into the log was made: the log must then be kept (`Rooms::give_back`).
+    /// The flag is set if a new cursor into the log was created. The caller must report it to `Rooms::give_back`.
     #[inline(always)]
     pub(crate) fn write_turn(
         &mut self,
@@ -199,25 +201,25 @@ impl Wire {
         (self.settle(progress, queue_bytes, tally), cursor)
     }
 
-    /// Catches up as far as the kernel lets it.
+    /// Writes as much of the backlog as the kernel accepts.
     pub(crate) fn catch_up(&mut self, rooms: &mut Rooms, queue_bytes: usize, tally: &mut Tally) -> Next {
         tally.writes += 1;
         let progress = self.outbox.catch_up(&self.line.tcp, rooms);
         self.settle(progress, queue_bytes, tally)
     }
 
-    /// Bytes that wait in it.
+    /// The size of the backlog in bytes.
     pub(crate) fn behind(&self) -> usize {
         self.outbox.behind()
     }
 
-    /// To be asked once a second: whether it has been beyond `queue_bytes` for too long without catching up.
+    /// Whether the backlog has exceeded `queue_bytes` for too long without shrinking. Call once a second.
     pub(crate) fn stays_behind(&mut self, queue_bytes: usize) -> bool {
         self.outbox.stays_behind(queue_bytes)
     }
 
-    /// Says goodbye, with a code and the reason if there is something to tell, and ends it. Whoever does not read loses what waits:
-    /// it would only move into the kernel, and stand before the reason.
+    /// Sends a close frame, with the code and reason if there is a code, and ends the wire. The backlog of a client
+    /// that is not reading is discarded first, since it would only delay the close frame.
     pub(crate) fn close(
         mut self,
         code: Option<u16>,
@@ -235,7 +237,7 @@ impl Wire {
         self.end(rooms, tally);
     }
 
-    /// Ends it: what the kernel takes now still leaves, the rest is given up. The peer is told that nothing follows.
+    /// Ends the wire: writes what the kernel accepts now, discards the rest, and shuts down the write side.
     pub(crate) fn end(mut self, rooms: &mut Rooms, tally: &mut Tally) {
         self.outbox.finish(&self.line.tcp, rooms);
         tally.bytes_sent += self.outbox.take_sent();

@@ -1,7 +1,8 @@
-//! Who is let in: sockets at the door, sessions at the handshake.
+//! Admission control: permits for accepted sockets and for new sessions.
 //!
-//! Invariants: a place that was taken is given back by dropping it, wherever that happens; nobody who is refused has taken
-//! anything, or changed more than the rate of his address.
+//! Invariants:
+//! - A permit is released by dropping it, on any thread.
+//! - A refused client holds nothing, and has affected only the rate limit of its address.
 
 use std::{
     net::IpAddr,
@@ -25,53 +26,53 @@ use crate::{
     util::query::Query,
 };
 
-/// What clients of an address are told that is refused for a while.
-pub(crate) const BARRED: &str = "clients of your address were refused too often; again in a minute\n";
+/// The response text for clients whose address is temporarily barred.
+pub(crate) const BARRED: &str = "clients from your address were refused too often; try again in a minute\n";
 
-/// The place of one session.
+/// The permit of one session, which counts against the limits of the node and of the client's address.
 pub(crate) struct Place {
     permits: Arc<Permits>,
     client: Option<Client>,
-    /// The fingerprint of the credentials that its first request may have carried.
+    /// The fingerprint of any credentials in the session's first request.
     credentials: u64,
 }
 
-/// Somebody who has a place, and the random part of the name that the session will get.
+/// An admitted client: its permit, the random part of its session id and the details of its first request.
 pub(crate) struct Newcomer {
     pub(crate) place: Place,
     pub(crate) random: [u8; 12],
     pub(crate) address: IpAddr,
-    /// What the program wants to know of its first request.
+    /// The headers of the first request that handlers need.
     pub(crate) headers: Headers,
-    /// The query of that request, if it is a client of Socket.IO 1 or 2, which speaks by it.
+    /// The query of the first request, for Socket.IO 1 and 2 clients, which pass their parameters there.
     pub(crate) old: Option<Box<str>>,
-    /// Its client accepts any number of packets in a polling response.
+    /// Whether the client accepts any number of packets in a polling response.
     pub(crate) long_responses: bool,
 }
 
-/// A socket that is no WebSocket, or not yet.
+/// The permit of an HTTP connection, held until it closes or is upgraded to a WebSocket.
 pub(crate) struct Visitor {
     permits: Arc<Permits>,
     client: Option<Client>,
 }
 
-/// Why there is no place. Nothing was taken.
+/// Why a connection or session is refused.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum NoPlace {
-    /// `limits.connections` are open.
+    /// The node has reached `limits.connections`.
     Full,
-    /// The node stops.
+    /// The node is shutting down.
     Stopping,
-    /// Memory is short.
+    /// The node is under memory pressure.
     Memory,
-    /// Descriptors are short.
+    /// The node is running out of file descriptors.
     Descriptors,
-    /// The address has or asks for too much.
+    /// The client's address exceeds a limit.
     Address(Excess),
 }
 
 impl NoPlace {
-    /// Its label.
+    /// The label of this refusal in the metrics.
     pub(crate) fn reason(self) -> RejectReason {
         match self {
             NoPlace::Full => RejectReason::Connections,
@@ -84,7 +85,7 @@ impl NoPlace {
         }
     }
 
-    /// HTTP status, and a line for whoever is refused.
+    /// The HTTP status and response text for the refused client.
     pub(crate) fn answer(self) -> (u16, &'static str) {
         match self {
             NoPlace::Full => (503, "this node has as many connections as it may have\n"),
@@ -125,7 +126,7 @@ impl Permits {
         &self.addresses
     }
 
-    /// Takes a place for one more session of a client.
+    /// Acquires a permit for a new session.
     pub(super) fn admit<T>(
         self: &Arc<Permits>,
         address: IpAddr,
@@ -158,7 +159,8 @@ impl Permits {
         })
     }
 
-    /// Lets a socket in. Of a trusted proxy there may be any number: its clients are told apart by what it says of them.
+    /// Acquires a permit for an accepted socket. A trusted proxy has no limit, because its clients are counted by their
+    /// forwarded addresses.
     pub(crate) fn receive(self: &Arc<Permits>, address: IpAddr, now: Instant) -> Result<Visitor, NoPlace> {
         let client = if self.live.load().config.server.trusted_proxies.contains(address) {
             None
@@ -176,14 +178,14 @@ fn accepts_long_responses(query: &str) -> bool {
 }
 
 impl Place {
-    /// Its client was refused with this `auth` object.
+    /// Records a failed authentication with this `auth` object against the client's address.
     pub(crate) fn fail(&self, auth: Option<&str>, now: Instant) {
         if let Some(client) = self.client {
             self.permits.addresses.fail(client, (self.credentials, auth), now);
         }
     }
 
-    /// Whether clients of its address were not admitted too often.
+    /// Whether the client's address is barred after too many failed authentications.
     pub(crate) fn is_barred(&self, now: Instant) -> bool {
         self.client.is_some_and(|client| self.permits.addresses.is_barred(client, now))
     }
@@ -206,7 +208,7 @@ impl Drop for Visitor {
     }
 }
 
-/// The first request of a client of today.
+/// A minimal Engine.IO 4 handshake request.
 #[cfg(test)]
 pub(crate) fn handshake() -> Request<()> {
     Request::get("/?EIO=4").body(()).unwrap()

@@ -14,13 +14,13 @@ use super::{
 };
 use crate::config::StoreKind;
 
-/// How often a peer is asked.
+/// Interval between anti-entropy rounds.
 const ROUND: Duration = Duration::from_secs(1);
-/// How long a peer may take.
+/// How long to wait for a peer's reply.
 const PATIENCE: Duration = Duration::from_secs(1);
 
-/// Learns something here and tells every node; the names of those that did not answer. `None` = there is no place for it, and
-/// nobody was told.
+/// Adds an entry locally and sends it to every node. Returns the names of the nodes that did not reply, or `None` if
+/// the set is full and nothing was sent.
 pub(crate) async fn tell<T: Facts>(context: &NodeState, set: &T, fact: T::Fact) -> Option<Vec<String>> {
     if !set.learn(vec![fact.clone()]) {
         return None;
@@ -30,7 +30,7 @@ pub(crate) async fn tell<T: Facts>(context: &NodeState, set: &T, fact: T::Fact) 
     let said = said(set, vec![fact]);
     let body = Request::Facts { kind: T::KIND, said: &said }.encode();
     let view = mesh.view();
-    // All are told before the first answer is awaited.
+    // Send all requests before awaiting the first reply.
     let told = others(&view, context.node).map(|(node, name)| (name, mesh.request(node, body.clone(), PATIENCE)));
     let mut silent = Vec::new();
     for (name, answer) in told.collect::<Vec<_>>() {
@@ -41,7 +41,7 @@ pub(crate) async fn tell<T: Facts>(context: &NodeState, set: &T, fact: T::Fact) 
     Some(silent)
 }
 
-/// Keeps what this node knows that of the others, and of its file, for as long as it lives.
+/// Runs anti-entropy and persists changes for the lifetime of the node.
 pub(crate) async fn follow<T: Facts>(context: &NodeState, set: &T) {
     if !set.matter() {
         return std::future::pending().await;
@@ -58,28 +58,28 @@ pub(crate) async fn follow<T: Facts>(context: &NodeState, set: &T) {
     }
 }
 
-/// Asks one of the other nodes whether it knows more.
+/// Sends the local digest to one peer, in round-robin order, and merges its reply.
 async fn ask_one<T: Facts>(context: &NodeState, set: &T, round: usize) {
     let Some(mesh) = &context.mesh else { return };
     let others: Vec<_> = others(&mesh.view(), context.node).collect();
     let Some((node, _)) = round.checked_rem(others.len()).and_then(|at| others.get(at)) else { return };
     let said = said(set, Vec::new());
     let body = Request::Facts { kind: T::KIND, said: &said }.encode();
-    // Who does not answer is asked again in its turn.
+    // A peer that does not reply is tried again in a later round.
     if let Ok(answer) = mesh.request(*node, body, PATIENCE).await
         && let Ok(facts) = serde_json::from_slice(&answer)
         && !set.learn(facts)
     {
-        tracing::error!(kind = T::KIND, "there is more that all nodes have to know than this one can remember");
+        tracing::error!(kind = T::KIND, "the replicated set is full; some entries from other nodes were dropped");
     }
 }
 
-/// Writes down what is known, where the store is on disk, too. Never call it on the mesh's thread, which must not wait.
+/// Writes the set to its file if the store is on disk. This blocks, so never call it on the mesh thread.
 fn keep<T: Facts>(context: &NodeState, set: &T) {
     if context.settings().config.store.kind == StoreKind::Sled {
         let file = file(&context.settings().config.store.dir, T::KIND);
         if let Err(error) = write(&set.all(), &file) {
-            tracing::error!(file = %file.display(), %error, "what all nodes have to know could not be written down here");
+            tracing::error!(file = %file.display(), %error, "cannot write the replicated set to its file");
         }
     }
 }

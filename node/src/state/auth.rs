@@ -1,12 +1,12 @@
-//! Who a client is, as `[auth]` says: whom its token names, or nobody in particular where that may enter.
+//! Authenticates clients by JSON Web Token, as configured in `[auth]`, and admits anonymous clients where allowed.
 //!
-//! How to read it: a token is signed (`jws`) by one of the keys of the files (`keys`), and what it claims must count here and
-//! now (`claims`).
+//! A token's signature is verified against the configured `Keys`, then its `Claims` are validated, then it is checked
+//! against the revocations.
 //!
 //! Invariants:
-//! - a token that is shown decides: who shows a bad one does not enter as nobody instead;
-//! - a token is in no log and in no answer;
-//! - whoever is refused is told by the first words whether a token is missing, expired or revoked, or invalid, and why.
+//! - A client that presents a bad token is refused. It never falls back to anonymous access.
+//! - Tokens never appear in logs or responses.
+//! - A refusal's first words state whether the token is missing, expired, revoked or invalid. The reason follows.
 
 pub(crate) mod handshake;
 pub(crate) mod identity;
@@ -57,17 +57,17 @@ pub(crate) use revoked::{Entry, Revoked, Span, Whose};
 /// Authenticates clients by their tokens.
 pub(crate) struct Gate {
     auth: ArcSwap<Auth>,
-    /// Who shows no token is put to the application (`hooks`), which says whether he may enter.
+    /// Whether the backend's `connect` hook decides on clients without a token.
     asks: bool,
-    /// What tokens are checked with, if any are taken.
+    /// The keys that verify tokens. `None` if tokens are not accepted.
     keys: Option<ArcSwap<Keys>>,
-    /// Who publishes them, if they are in no file.
+    /// Fetches the keys, if they are published at a URL instead of stored in a file.
     issuer: Option<Issuer>,
-    /// `limits.connect_bytes`.
+    /// The maximum length of a token (`limits.connect_bytes`).
     token_bytes_max: AtomicUsize,
     revoked: RwLock<Revoked>,
     names: Names,
-    /// Rooms that one may be taken into.
+    /// The most rooms that a token may list (`limits.rooms_per_socket`).
     rooms_max: AtomicUsize,
     metrics: Arc<Metrics>,
 }
@@ -77,7 +77,7 @@ pub(crate) trait KeyFetch: Future<Output = Result<(), BadToken>> + 'static {}
 
 impl<F: Future<Output = Result<(), BadToken>> + 'static> KeyFetch for F {}
 
-/// Why a token does not count. `Display` is for its client.
+/// Why a token is rejected. The `Display` text is sent to the client.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum BadToken {
     #[error("token expired")]
@@ -92,11 +92,11 @@ pub(crate) enum BadToken {
     Malformed,
     #[error("token invalid: not signed with {}", .0.as_str())]
     Algorithm(Algorithm),
-    #[error("token invalid: it demands what is not understood here (crit)")]
+    #[error("token invalid: it requires an unsupported extension (crit)")]
     Critical,
-    #[error("token invalid: no key has the name that it says (kid)")]
+    #[error("token invalid: no key has its key id (kid)")]
     UnknownKey,
-    #[error("token cannot be checked now: its issuer did not give its keys")]
+    #[error("token cannot be checked now: the issuer's keys are unavailable")]
     NoKeys,
     #[error("token invalid: wrong signature")]
     Signature,
@@ -112,12 +112,13 @@ pub(crate) enum BadToken {
     Audience,
     #[error("token invalid: from another issuer (iss)")]
     Issuer,
-    #[error("token invalid: good for longer than tokens may be here (exp)")]
+    #[error("token invalid: its lifetime exceeds the allowed maximum (exp)")]
     Lifetime,
 }
 
 impl BadToken {
-    /// Whether one of our issuers made it, so that its client was not guessing.
+    /// Whether the client is not to blame as a guesser: the signature was valid, or could not be checked for lack of
+    /// keys.
     fn is_genuine(&self) -> bool {
         match self {
             BadToken::TooLong(_)
@@ -160,10 +161,10 @@ impl From<BadToken> for Refused {
 }
 
 impl Gate {
-    /// Reads the keys.
+    /// Creates the authenticator, reading its keys and any saved revocations.
     ///
     /// # Errors
-    /// A sentence that says why a file cannot serve.
+    /// A message that explains why a key file is unusable.
     pub(crate) fn new(config: &Config, names: Names, metrics: Arc<Metrics>) -> Result<Gate, String> {
         let auth = config.auth.clone();
         let keys = if auth.jwt.is_on() { Some(ArcSwap::from_pointee(Keys::read(&auth.jwt)?)) } else { None };
@@ -183,7 +184,7 @@ impl Gate {
         Ok(Gate { auth, asks, keys, issuer, token_bytes_max, revoked, names, rooms_max, metrics })
     }
 
-    /// Where everybody enters.
+    /// Creates an authenticator that admits every client.
     #[cfg(test)]
     pub(crate) fn open() -> Gate {
         let metrics = Arc::new(Metrics::new(&[]));
@@ -200,31 +201,31 @@ impl Gate {
         }
     }
 
-    /// The headers of a connection's first request that a token may be in.
+    /// The handshake headers that may carry a token.
     pub(crate) fn headers(&self) -> impl Iterator<Item = HeaderName> {
         let cookie = self.auth.load().cookie.as_ref().map(|_| header::COOKIE);
         self.keys.as_ref().map(|_| header::AUTHORIZATION).into_iter().chain(cookie)
     }
 
-    /// From now on clients are judged by this. Whoever is in stays.
+    /// Applies a reloaded configuration to future checks. Connected clients are unaffected.
     pub(crate) fn renew(&self, config: &Config) {
         self.auth.store(Arc::new(config.auth.clone()));
         self.rooms_max.store(config.limits.rooms_per_socket, Ordering::Relaxed);
         self.token_bytes_max.store(config.limits.connect_bytes.bytes(), Ordering::Relaxed);
     }
 
-    /// Whether tokens are taken at all.
+    /// Whether token authentication is configured.
     pub(crate) fn takes_tokens(&self) -> bool {
         self.keys.is_some()
     }
 
-    /// Whom the token of a client names that wants to enter; `None` = it shows none.
+    /// Verifies the token of a connecting client and returns its identity. `None` if the client presents no token.
     pub(crate) fn identify(&self, client: &Handshake<'_>) -> Result<Option<Identity>, Refused> {
         let shown = if self.takes_tokens() { credentials::token_of(client, &self.auth.load())? } else { None };
         shown.map(|token| self.verify(&token, clock::wall_ms())).transpose()
     }
 
-    /// Who a client is that shows no token, if it may enter.
+    /// Returns the anonymous identity for a client without a token, or refuses the client if a token is required.
     pub(crate) fn without_token(&self) -> Result<Identity, Refused> {
         if self.auth.load().anonymous || self.asks {
             return Ok(Identity::default());
@@ -233,7 +234,7 @@ impl Gate {
         Err(Refused::new(Code::Unauthorized, why).blameless())
     }
 
-    /// Whom a token names, if it counts at this time.
+    /// Verifies a token at the time `now_ms` and returns the identity that it grants.
     pub(crate) fn verify(&self, token: &str, now_ms: u64) -> Result<Identity, Refused> {
         let keys = self.keys.as_ref().ok_or(BadToken::UnknownKey)?;
         let identity = within_limit(bare(token), self.token_bytes_max.load(Ordering::Relaxed)).and_then(|token| {
@@ -252,8 +253,8 @@ impl Gate {
         Ok(identity?)
     }
 
-    /// If the client's token needs a key that the issuer may have published since the last fetch: a copy of the handshake, and
-    /// the fetch to wait for before the token is verified.
+    /// Checks whether the client's token needs a key that the issuer may have published since the last fetch. If so,
+    /// returns a copy of the handshake and the fetch to await before verifying the token.
     pub(crate) fn defer(&self, client: &Handshake<'_>) -> Option<(SavedHandshake, impl KeyFetch + use<>)> {
         let issuer = self.issuer.as_ref()?;
         credentials::token_of(client, &self.auth.load()).ok()?.filter(|token| self.lacks_key_for(token))?;
@@ -288,7 +289,7 @@ impl Gate {
         self.keys.as_ref().is_some_and(|keys| keys.load().is_pending())
     }
 
-    /// What is revoked.
+    /// Locks the revocation list for reading.
     pub(crate) fn revoked(&self) -> RwLockReadGuard<'_, Revoked> {
         self.revoked.read().unwrap_or_else(PoisonError::into_inner)
     }
@@ -301,12 +302,12 @@ impl Gate {
         let rooms: Vec<String> = claims.rooms.into_iter().flatten().map(String::from).collect();
         let rooms_max = self.rooms_max.load(Ordering::Relaxed);
         if rooms.len() > rooms_max {
-            return Err(BadToken::Claims(format!("rooms: a socket may be in {rooms_max}").into()));
+            return Err(BadToken::Claims(format!("rooms: a socket may be in at most {rooms_max} rooms").into()));
         }
         for room in &rooms {
             self.names.room(room).map_err(|why| BadToken::Claims(format!("rooms: {why}").into()))?;
         }
-        // Who is taken into a room may come back to it.
+        // A room listed in the token may also be joined again later.
         let own = rooms.iter().map(|room| Capability::to_join(room));
         let grant = Grant {
             expires_at: claims.exp.0,
@@ -321,19 +322,19 @@ impl Gate {
     }
 }
 
-/// The token, unless it is longer than `limits.connect_bytes`.
+/// Returns the token, or an error if it is longer than `limits.connect_bytes`.
 pub(crate) fn within_limit(token: &str, bytes_max: usize) -> Result<&str, BadToken> {
     if token.len() > bytes_max { Err(BadToken::TooLong(bytes_max)) } else { Ok(token) }
 }
 
-/// What a token claims, if one of the keys signed it and it counts at this time.
+/// Verifies a token's signature and validates its claims at the time `now_ms`.
 pub(crate) fn judge(token: &str, keys: &Keys, wanted: &Jwt, now_ms: u64) -> Result<Claims, BadToken> {
     let claims = Claims::read(&jws::open(token, keys)?, &wanted.user_claim)?;
     claims.judge(wanted, now_ms)?;
     Ok(claims)
 }
 
-/// Keeps the keys those of the files, or of the issuer, for as long as the node lives.
+/// Reloads the keys whenever their files or the issuer's key set change. Never returns.
 pub(crate) async fn watch(gate: &Gate) {
     if let Some(issuer) = &gate.issuer {
         return issuer::follow(gate, issuer).await;

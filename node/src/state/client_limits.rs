@@ -20,7 +20,8 @@ pub(crate) struct Limits {
 }
 
 impl Limits {
-    /// One message of the largest size, and joining as many rooms as a socket may be in, pass without delay.
+    /// Derives the limits from the configuration. The bursts allow one message of the maximum size, and joining
+    /// `limits.rooms_per_socket` rooms, without delay.
     pub(crate) fn new(config: &config::Config) -> Limits {
         let limits = &config.limits;
         let rate = |per_second: u64, least_burst: u64| {

@@ -2,14 +2,14 @@
 
 use std::sync::atomic::{AtomicUsize, Ordering};
 
-/// What this node carries for sessions of other nodes now.
+/// Counts the WebSockets and requests that this node is currently forwarding.
 #[derive(Debug, Default)]
 pub(crate) struct Carried {
     websockets: AtomicUsize,
     requests: AtomicUsize,
 }
 
-/// One thing that is carried, for as long as it lives.
+/// A guard that counts one forwarded WebSocket or request until it is dropped.
 pub(crate) struct Carrying<'a>(&'a AtomicUsize);
 
 impl<'a> Carrying<'a> {
@@ -26,12 +26,12 @@ impl Drop for Carrying<'_> {
 }
 
 impl Carried {
-    /// WebSockets.
+    /// The number of WebSockets being forwarded.
     pub(crate) fn websockets(&self) -> usize {
         self.websockets.load(Ordering::Relaxed)
     }
 
-    /// Polls and POSTs.
+    /// The number of polls and POSTs being forwarded.
     pub(crate) fn requests(&self) -> usize {
         self.requests.load(Ordering::Relaxed)
     }

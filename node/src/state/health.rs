@@ -1,11 +1,11 @@
-//! Whether this node lives, started, and may be sent clients.
+//! The state behind the liveness, startup and readiness probes.
 //!
-//! Invariants (operators.md 1.2):
-//! - Only atomics: reading health waits for nobody.
-//! - A store that cannot be written unsets readiness and says why; it comes back by itself.
-//! - Liveness depends on nothing but heartbeats of our own threads; a restart cannot heal anything else.
-//! - Redis does not count: where the bridge has no connection, readiness says so and stays.
-//! - Losing peers later does not unset `Joined`: a cut in the network must not empty the service.
+//! Invariants:
+//! - All state is atomic, so reading it never blocks.
+//! - An unwritable store fails readiness with a reason. Readiness returns when the store recovers.
+//! - Liveness depends only on the heartbeats of the node's own threads, because a restart fixes nothing else.
+//! - A disconnected Redis bridge is reported by the readiness probe but does not fail it.
+//! - Losing peers does not clear `Joined`, so that a network partition cannot take every node out of service.
 
 use std::sync::{
     Arc,
@@ -16,39 +16,39 @@ use std::time::{Duration, Instant};
 use arc_swap::ArcSwapOption;
 use serde::Serialize;
 
-/// A thread that has not ticked for this long is stuck.
+/// A thread that has sent no heartbeat for this long counts as stuck.
 pub const HEARTBEAT_MAX: Duration = Duration::from_secs(15);
 
-/// What probes ask about.
+/// A health condition that the probes check.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Fact {
-    /// Every shard accepts connections of the client port.
+    /// Every shard accepts connections on the client port.
     Listening,
-    /// The mesh was joined, or is not used, or waiting for it was given up. Never unset.
+    /// The node has joined the mesh, has no mesh, or has stopped waiting for peers. Never cleared.
     Joined,
-    /// This node gives up its connections. Never unset.
+    /// The node is shutting down and draining its connections. Never cleared.
     Draining,
 }
 
-/// Health of this node, shared by everybody.
+/// The health of this node, shared by all threads.
 #[derive(Debug)]
 pub struct Health {
-    /// Why the store takes no writes; `None` = it does.
+    /// Why the store rejects writes. `None` if it accepts them.
     store_trouble: ArcSwapOption<String>,
-    /// Why the bridge has no connection, if there is a bridge.
+    /// Why the Redis bridge is disconnected. `None` if it is connected or not configured.
     bridge_trouble: ArcSwapOption<String>,
     listening: AtomicBool,
     joined: AtomicBool,
     draining: AtomicBool,
     start: Instant,
-    /// Milliseconds from `start` to the last tick, per thread.
+    /// Each thread's name and last heartbeat, in milliseconds since `start`.
     beats: Vec<(String, AtomicU64)>,
 }
 
-/// An answer to a probe.
+/// The response to a probe.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct Report {
-    /// Whether every check that counts passed.
+    /// Whether all required checks passed.
     pub ok: bool,
     /// The checks, by name.
     pub checks: Vec<Check>,
@@ -57,25 +57,26 @@ pub struct Report {
 /// One named check.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct Check {
-    /// What was checked.
+    /// The name of the check.
     pub name: String,
-    /// Whether it passed.
+    /// Whether the check passed.
     pub ok: bool,
-    /// What is wrong, where more is known than that it did not pass.
+    /// The reason for a failure, if known.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub why: Option<String>,
 }
 
 impl Health {
-    /// How long this node has been there.
+    /// The time since this node started.
     pub fn uptime(&self, now: Instant) -> Duration {
         now.saturating_duration_since(self.start)
     }
 
-    /// A node that has done nothing yet; `threads` are those that will tick, and count as ticking from `now` on.
+    /// Creates the state of a starting node. `threads` names the threads that send heartbeats; each is credited with
+    /// one at `now`.
     pub fn new(threads: &[String], now: Instant) -> Health {
         Health {
-            store_trouble: ArcSwapOption::from_pointee("it was not opened yet".to_owned()),
+            store_trouble: ArcSwapOption::from_pointee("the store is not open yet".to_owned()),
             bridge_trouble: ArcSwapOption::empty(),
             listening: AtomicBool::new(false),
             joined: AtomicBool::new(false),
@@ -93,34 +94,34 @@ impl Health {
         }
     }
 
-    /// States a fact.
+    /// Sets or clears a condition.
     pub fn set(&self, fact: Fact, value: bool) {
         self.cell(fact).store(value, Ordering::Release);
     }
 
-    /// States whether the store is open and takes writes (`None`), or why not.
+    /// Records why the store rejects writes, or `None` if it is open and writable.
     pub fn set_store(&self, trouble: Option<&str>) {
         self.store_trouble.store(trouble.map(|why| Arc::new(why.to_owned())));
     }
 
-    /// States whether the bridge is connected, or there is none (`None`), or why it is not.
+    /// Records why the Redis bridge is disconnected, or `None` if it is connected or not configured.
     pub fn set_bridge(&self, trouble: Option<&str>) {
         self.bridge_trouble.store(trouble.map(|why| Arc::new(why.to_owned())));
     }
 
-    /// Whether a fact holds.
+    /// Whether a condition holds.
     pub fn is(&self, fact: Fact) -> bool {
         self.cell(fact).load(Ordering::Acquire)
     }
 
-    /// The thread with this index (into the names given to `new`) ticks. Call at least every five seconds.
+    /// Records a heartbeat of a thread, given its index in the names passed to `new`. Call at least every five seconds.
     pub fn beat(&self, thread: usize, now: Instant) {
         if let Some((_, beat)) = self.beats.get(thread) {
             beat.fetch_max(self.millis(now), Ordering::Relaxed);
         }
     }
 
-    /// Every thread ticked lately.
+    /// The liveness probe: passes if every thread has sent a recent heartbeat.
     pub fn live(&self, now: Instant) -> Report {
         let now = self.millis(now);
         let max = HEARTBEAT_MAX.as_millis();
@@ -128,12 +129,12 @@ impl Health {
         report(self.beats.iter().map(|(name, beat)| check(name, fresh(beat))))
     }
 
-    /// The store was opened and clients can connect.
+    /// The startup probe: passes if the store is open and clients can connect.
     pub fn started(&self) -> Report {
         report([self.store_open(), check("listening", self.is(Fact::Listening))])
     }
 
-    /// New clients are welcome here.
+    /// The readiness probe: passes if this node should receive new clients.
     pub fn ready(&self) -> Report {
         let mut report = report([
             self.store_open(),
@@ -141,7 +142,7 @@ impl Health {
             check("joined", self.is(Fact::Joined)),
             check("not_draining", !self.is(Fact::Draining)),
         ]);
-        // Clients are served without it: it is told, and does not count.
+        // Clients are served without the bridge, so its failure is reported but does not affect `ok`.
         if let Some(why) = self.bridge_trouble.load().as_deref() {
             report.checks.push(Check { why: Some(why.clone()), ..check("bridge", false) });
         }

@@ -1,11 +1,14 @@
-//! How much each client address has and asks for: sockets before they are WebSockets, sessions, and how fast they come.
+//! Limits per client address: the number and the rate of HTTP connections and sessions, and failed authentications.
 //!
-//! Invariants: whoever entered leaves (`Place`, `Visitor`); the table is bounded, and what it forgets first is who has
-//! nothing and asks for nothing; an address that does not fit any more is not counted rather than refused: the node's own
-//! limits hold all the same. IPv6 clients are known by their /64, which is what a provider gives to one of them.
+//! Invariants:
+//! - Every `enter` is paired with a `leave`, by the permit that holds it.
+//! - The table is bounded, and evicts only idle addresses. An address that does not fit is not counted rather than
+//!   refused; the node-wide limits still apply.
+//! - IPv6 clients are grouped by /64, the prefix that a provider assigns to one customer.
 //!
-//! The requests of an admitted session are not new connections: a polling client may open a socket for each of them. An address
-//! with sessions therefore has no rate limit on sockets, and each session raises the number of sockets it may hold.
+//! The requests of an admitted session are not new connections: a polling client may open a socket for each of them. An
+//! address with sessions therefore has no rate limit on sockets, and each session raises the number of sockets it may
+//! hold.
 
 use std::{
     collections::HashMap,
@@ -23,24 +26,24 @@ use crate::{
     util::rate::{Bucket, Rate},
 };
 
-/// Addresses that are remembered, some 100 bytes each.
+/// The most addresses in the table, at about 100 bytes each.
 const ADDRESSES_MAX: usize = 65_536;
-/// How often a full table is searched for what can be forgotten.
+/// How often a full table is swept for idle addresses.
 const SWEEP_EVERY: Duration = Duration::from_secs(1);
-/// What may come at once, in seconds of the rate.
+/// The allowed burst, in seconds of the rate.
 const BURST_SECONDS: u64 = 5;
-/// How long an address is refused whose clients were not who they said too often (`reliability.md` 4.4).
+/// How long an address is barred after too many failed authentications.
 const BARRED_FOR: Duration = Duration::from_secs(60);
 /// Sockets that a session may hold: a poll, a POST, an upgrade, and one that is closing.
 const SOCKETS_PER_SESSION: usize = 4;
 /// How long after a forwarded request its address is assumed to have sessions on other nodes.
 const FORWARDED_FOR: Duration = Duration::from_secs(60);
-/// Failures with one credential that count. A client that keeps retrying a stale credential is not guessing.
+/// The most failures that count for one credential. A client that keeps retrying a stale credential is not guessing.
 const REPEATS_COUNTED: u8 = 5;
-/// Failed credentials that are remembered. All are forgotten when there are more.
+/// The most failed credentials that are remembered. The set is cleared when it is full.
 const CREDENTIALS_MAX: usize = 65_536;
 
-/// A client address, as far as limits tell them apart.
+/// The key under which an address is counted: an IPv4 address or an IPv6 /64.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(crate) struct Client(NonZeroU64);
 
@@ -55,23 +58,23 @@ impl From<IpAddr> for Client {
     }
 }
 
-/// What an address has.
+/// The resource that is counted for an address.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Kind {
-    /// A TCP connection that is no WebSocket, or not yet.
+    /// A TCP connection that has not been upgraded to a WebSocket.
     Socket,
     /// An Engine.IO session.
     Session,
 }
 
-/// Why one more is refused.
+/// The limit that an address has exceeded.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Excess {
-    /// `limits.per_ip` are open.
+    /// The address has reached `limits.per_ip`.
     Open,
-    /// They come faster than `limits.per_ip_rate`.
+    /// The address connects faster than `limits.per_ip_rate`.
     Rate,
-    /// They were not admitted more than `limits.failed_auth_per_minute` times, a moment ago.
+    /// The address recently exceeded `limits.failed_auth_per_minute`.
     Barred,
 }
 
@@ -87,7 +90,7 @@ struct Entry {
     sessions: Account,
     failures: Bucket,
     barred_until: Option<Instant>,
-    /// Until then the address is assumed to have sessions on other nodes.
+    /// The time until which the address is assumed to have sessions on other nodes.
     forwarded_until: Option<Instant>,
 }
 
@@ -99,7 +102,8 @@ impl Entry {
         }
     }
 
-    /// The sessions whose requests need sockets here. Those on other nodes cannot be counted, so the most is assumed.
+    /// The number of sessions whose requests need sockets on this node. Sessions on other nodes cannot be counted, so
+    /// the maximum is assumed.
     fn sessions_served(&self, open_max: Option<usize>, now: Instant) -> usize {
         let forwards = self.forwarded_until.is_some_and(|until| until > now);
         self.sessions.open.max(if forwards { open_max.unwrap_or(1) } else { 0 })
@@ -125,7 +129,7 @@ struct Table {
     repeats: HashMap<u64, u8>,
 }
 
-/// See the module.
+/// The counters and rate limiters of all client addresses.
 #[derive(Debug)]
 pub(crate) struct Addresses {
     bounds: ArcSwap<Bounds>,
@@ -133,7 +137,7 @@ pub(crate) struct Addresses {
     hasher: RandomState,
 }
 
-/// What an address may have; what is `None` is not counted.
+/// The limits for each address. `None` disables a limit.
 #[derive(Clone, Copy, Debug)]
 struct Bounds {
     open_max: Option<usize>,
@@ -153,7 +157,7 @@ impl Bounds {
 }
 
 impl Addresses {
-    /// Nobody is there.
+    /// Creates an empty table with these limits.
     pub(crate) fn new(limits: &Limits) -> Addresses {
         Addresses {
             bounds: ArcSwap::from_pointee(Bounds::new(limits)),
@@ -162,12 +166,12 @@ impl Addresses {
         }
     }
 
-    /// Other limits from now on. Who came while there was none is not counted, and nobody has to leave.
+    /// Applies new limits. Nothing is disconnected, and connections admitted while there was no limit stay uncounted.
     pub(crate) fn set_limits(&self, limits: &Limits) {
         self.bounds.store(Arc::new(Bounds::new(limits)));
     }
 
-    /// One more of an address; `None` if it is not counted, so that nobody has to leave.
+    /// Counts one more socket or session of an address. Returns `None` if it was not counted and so needs no `leave`.
     pub(crate) fn enter(&self, address: IpAddr, kind: Kind, now: Instant) -> Result<Option<Client>, Excess> {
         let bounds = **self.bounds.load();
         if bounds.open_max.is_none() && bounds.rate.is_none() && bounds.failures.is_none() {
@@ -179,7 +183,7 @@ impl Addresses {
             return Ok(None);
         }
         let entry = table.entries.entry(client).or_default();
-        // Whoever has a session goes on, also by polling, which may need another socket for it.
+        // Only new sessions are barred. An existing polling session may still need new sockets.
         if kind == Kind::Session && entry.is_barred(now) {
             return Err(Excess::Barred);
         }
@@ -198,7 +202,7 @@ impl Addresses {
         Ok(Some(client))
     }
 
-    /// A request from this address carried a valid id of a session on another node.
+    /// Records that a request from this address carried a valid id of a session on another node.
     pub(crate) fn note_forwarded(&self, address: IpAddr, now: Instant) {
         let mut table = self.table.lock().unwrap_or_else(PoisonError::into_inner);
         if let Some(entry) = table.entries.get_mut(&Client::from(address)) {
@@ -206,12 +210,12 @@ impl Addresses {
         }
     }
 
-    /// A keyed hash that tells credentials apart without keeping them.
+    /// A keyed hash that distinguishes credentials without storing them.
     pub(crate) fn fingerprint(&self, credential: impl Hash) -> u64 {
         self.hasher.hash_one(credential)
     }
 
-    /// A client was refused with this credential. Too many failures bar its address.
+    /// Records a failed authentication with this credential. Too many failures bar the address.
     pub(crate) fn fail(&self, client: Client, credential: impl Hash, now: Instant) {
         let Some(rate) = self.bounds.load().failures else { return };
         let fingerprint = self.fingerprint((client, credential));
@@ -231,7 +235,7 @@ impl Addresses {
         }
     }
 
-    /// Whether the address is barred. Where nobody can be, nothing is looked up.
+    /// Whether the address is barred. The table is not locked if the limit is disabled.
     pub(crate) fn is_barred(&self, client: Client, now: Instant) -> bool {
         if self.bounds.load().failures.is_none() {
             return false;
@@ -240,7 +244,7 @@ impl Addresses {
         table.entries.get(&client).is_some_and(|entry| entry.is_barred(now))
     }
 
-    /// One less.
+    /// Releases one socket or session of an address.
     pub(crate) fn leave(&self, client: Client, kind: Kind) {
         let mut table = self.table.lock().unwrap_or_else(PoisonError::into_inner);
         if let Some(entry) = table.entries.get_mut(&client) {
@@ -290,7 +294,10 @@ mod tests {
         assert_eq!([(); 4].map(fail), [false, false, false, true]);
         addresses.leave(client, Kind::Session);
         assert_eq!(enter("192.0.2.1", now + Duration::from_secs(59)), Err(Excess::Barred));
-        assert!(addresses.enter(ip("192.0.2.1"), Kind::Socket, now).is_ok(), "a session that polls goes on");
+        assert!(
+            addresses.enter(ip("192.0.2.1"), Kind::Socket, now).is_ok(),
+            "an existing polling session can still open sockets"
+        );
         assert!(enter("192.0.2.2", now).is_ok() && enter("192.0.2.1", now + Duration::from_secs(60)).is_ok());
     }
 

@@ -1,8 +1,10 @@
-//! The memory of this process: how much it may use, how much it uses, and who is told.
+//! Samples the memory use of this process and publishes the memory pressure level.
 //!
-//! Invariants: sampled several times a second, since a flood fills gigabytes in that; what cannot be read is no limit. Only
-//! the admin thread samples; shards look at `Pressure`. What the allocator keeps for the next request is not used, however
-//! long it stays resident: otherwise a level that was reached once would never be left.
+//! Invariants:
+//! - Memory is sampled several times a second, because a flood can fill gigabytes in a second.
+//! - A limit that cannot be read counts as no limit.
+//! - Only the admin thread samples. Shards read `Pressure`.
+//! - Free memory that the allocator retains does not count as used. Otherwise the level would never drop again.
 
 use std::{fs, path::Path, time::Duration};
 
@@ -14,19 +16,20 @@ use crate::{
     util::pressure::{self, Level},
 };
 
-/// Its own thread gives the system back what has been free for ten seconds. That of glibc keeps nearly all that a burst needed.
+/// jemalloc's background thread returns memory that has been free for ten seconds. glibc's allocator retains almost all
+/// memory of a burst.
 #[cfg(all(feature = "jemalloc", not(test)))]
 #[global_allocator]
 static ALLOCATOR: tikv_jemallocator::Jemalloc = tikv_jemallocator::Jemalloc;
 
-/// How often memory is looked at.
+/// Interval between memory samples.
 const SAMPLE_EVERY: Duration = Duration::from_millis(200);
-/// Where control groups are.
+/// Mount point of the cgroup file system.
 const GROUPS: &str = "/sys/fs/cgroup";
-/// Version 1 of control groups says this much or more when it means no limit.
+/// cgroup v1 reports at least this value when there is no limit.
 const UNLIMITED: u64 = 1 << 60;
 
-/// Looks after the level of memory pressure, for as long as the node lives.
+/// Updates the memory pressure level for the lifetime of the node.
 pub(crate) async fn watch(context: &NodeState) {
     let usual = usual();
     let mut before = Level::Calm;
@@ -45,15 +48,15 @@ pub(crate) async fn watch(context: &NodeState) {
         context.pressure.set(level);
         context.metrics.memory_pressure.set(i64::from(level as u8));
         if level > before {
-            tracing::warn!(?level, used, resident, limit, "memory is short");
+            tracing::warn!(?level, used, resident, limit, "memory pressure increased");
         } else {
-            tracing::info!(?level, used, resident, limit, "memory is less short");
+            tracing::info!(?level, used, resident, limit, "memory pressure decreased");
         }
         before = level;
     }
 }
 
-/// What history that is kept in memory may take, if it may take that much: a quarter of what the process may.
+/// The byte limit for in-memory history: `store.max_bytes`, capped at a quarter of the memory limit.
 pub(crate) fn for_history(config: &Config) -> u64 {
     match limit(config, usual()) {
         0 => config.store.max_bytes.0,
@@ -61,23 +64,23 @@ pub(crate) fn for_history(config: &Config) -> u64 {
     }
 }
 
-/// What the process may use; 0 is no limit.
+/// The memory limit of the process in bytes; 0 means no limit.
 fn limit(config: &Config, usual: u64) -> u64 {
     config.limits.memory_bytes.map_or(usual, |Size(limit)| limit)
 }
 
-/// The limit where none is configured.
+/// The default memory limit: 80 % of the cgroup limit, or 0 if there is none.
 fn usual() -> u64 {
     allowed().map_or(0, |allowed| allowed / 5 * 4)
 }
 
-/// Bytes of this process that are in memory.
+/// The resident set size of this process, in bytes.
 pub(crate) fn resident() -> Option<u64> {
     let pages = procfs::process::Process::myself().ok()?.statm().ok()?.resident;
     Some(pages.saturating_mul(procfs::page_size()))
 }
 
-/// Resident bytes that the allocator keeps for the next request: what was freed lately, and gaps between what is in use.
+/// Resident bytes that the allocator holds but that are not in use: recently freed memory and fragmentation.
 #[cfg(feature = "jemalloc")]
 fn spare() -> Option<u64> {
     use tikv_jemalloc_ctl::{epoch, stats};
@@ -86,13 +89,13 @@ fn spare() -> Option<u64> {
     Some(stats::resident::read().ok()?.saturating_sub(used) as u64)
 }
 
-/// Of a program's own allocator nothing is known.
+/// No statistics are available for an embedding program's own allocator.
 #[cfg(not(feature = "jemalloc"))]
 fn spare() -> Option<u64> {
     None
 }
 
-/// What the control group of this process, or one above it, allows at most.
+/// The lowest memory limit of this process's cgroup and its ancestors.
 fn allowed() -> Option<u64> {
     let own = fs::read_to_string("/proc/self/cgroup").unwrap_or_default();
     limit_in(Path::new(GROUPS), &own)
@@ -152,12 +155,12 @@ mod tests {
     fn what_was_freed_and_cannot_be_given_back_is_spare() {
         const PIECES: usize = 100_000;
         const BYTES: usize = 600;
-        // Every second piece stays, so that no page is free.
+        // Keep every second allocation, so that no page becomes free.
         let mut pieces: Vec<Option<Vec<u8>>> = (0..PIECES).map(|_| Some(vec![1; BYTES])).collect();
         let before = spare().unwrap();
         pieces.iter_mut().step_by(2).for_each(|piece| drop(piece.take()));
         let (freed, after) = ((PIECES / 2 * BYTES) as u64, spare().unwrap());
-        // Other tests use memory meanwhile.
+        // Other tests allocate concurrently.
         assert!(after >= before + freed / 2, "{before} bytes were spare, {after} are");
     }
 }

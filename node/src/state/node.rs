@@ -59,23 +59,24 @@ pub(crate) struct NodeState {
 }
 
 impl NodeState {
-    /// The settings in force. Looked at again wherever they may have changed: whoever keeps them keeps old ones.
+    /// The current settings. The returned value is a snapshot, so call this again to see a reload.
     pub(crate) fn settings(&self) -> Guard<Arc<Settings>> {
         self.live.load()
     }
 
-    /// The id of the socket that an old client calls by this name, wherever it is; `None` if none does.
+    /// Resolves the name that an Engine.IO 3 client uses for its socket to the socket id. Returns `None` for any other
+    /// name.
     pub(crate) fn by_own_name(&self, name: &str) -> Option<ByteString> {
         let served = self.settings().config.socketio.allow_eio3;
         served.then(|| self.sid_keys.find(|key| socket_id::of_own_name(name, key))).flatten().map(ByteString::from)
     }
 
-    /// Whether a namespace is the Admin UI's: the node alone speaks there.
+    /// Whether a namespace is the Admin UI's, in which only the node emits events.
     pub(crate) fn is_admin_ui(&self, namespace: &str) -> bool {
         self.settings().config.admin.ui && namespace == ADMIN_UI_NAMESPACE
     }
 
-    /// Tells health how the store is.
+    /// Reports the store's status to the health checks.
     pub(crate) fn note_store(&self) {
         match self.store.status() {
             Status::Ok => self.health.set_store(None),
@@ -100,7 +101,7 @@ impl NodeState {
     }
 }
 
-/// All nodes but this one that may have a seat, by name.
+/// The id and name of every other node that is not down.
 pub(crate) fn others(view: &View, me: NodeId) -> impl Iterator<Item = (NodeId, String)> {
     let members = view.members.iter().chain(&view.outside).filter(move |member| member.node != me);
     members.filter(|member| member.state != mesh::MemberState::Down).map(|member| (member.node, member.name.clone()))

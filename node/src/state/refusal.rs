@@ -10,45 +10,45 @@ use serde_json::json;
 
 use crate::metrics::RejectReason;
 
-/// What a refusal is called (`interface.md` 1.1).
+/// The machine-readable code of a refusal.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Code {
-    /// An argument is wrong.
+    /// An argument is invalid.
     BadRequest,
-    /// Nobody is signed in, and would have to be.
+    /// The action requires an authenticated user.
     Unauthorized,
-    /// It is not allowed.
+    /// The action is not allowed.
     Forbidden,
-    /// Only members of the room may.
+    /// The action is allowed only for members of the room.
     NotMember,
-    /// Too many bytes.
+    /// The message is too large.
     TooLarge,
-    /// Too much at once.
+    /// The client sent too many requests.
     RateLimited,
-    /// There may be no more of it.
+    /// A limit on a count, such as rooms per socket, is reached.
     LimitReached,
-    /// Not now; again after `retry_ms`.
+    /// The node or room is overloaded. Retry after `retry_ms`.
     Overloaded,
-    /// This side of a cut may not write.
+    /// The node has no quorum for the room, as in a network partition, so it cannot write.
     NoQuorum,
-    /// History cannot be kept now.
+    /// History cannot be stored now.
     StorageFull,
-    /// No answer in time; whether it had an effect is unknown.
+    /// The request timed out. It may or may not have taken effect.
     Timeout,
-    /// Nobody handles the event.
+    /// No handler processed the event.
     UnhandledEvent,
-    /// The backend did not answer as it should.
+    /// The backend failed or sent an invalid reply.
     BackendError,
-    /// The node is going away.
+    /// The node is shutting down.
     Draining,
-    /// A bug; whether it had an effect is unknown.
+    /// An internal error. The request may or may not have taken effect.
     Internal,
-    /// A code of the program's own.
+    /// An application-defined code.
     Own(Cow<'static, str>),
 }
 
 impl Code {
-    /// The code as clients read it.
+    /// The code as clients receive it.
     pub fn as_str(&self) -> &str {
         match self {
             Code::BadRequest => "bad_request",
@@ -70,7 +70,7 @@ impl Code {
         }
     }
 
-    /// The word metrics count it under.
+    /// The metric label that this code is counted under.
     pub(crate) fn reason(&self) -> RejectReason {
         match self {
             Code::BadRequest => RejectReason::BadRequest,
@@ -92,56 +92,57 @@ impl Code {
     }
 }
 
-/// A refusal: what to call it, and a sentence.
+/// A refused request: a code and a message.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Refused {
-    /// For programs.
+    /// The machine-readable code.
     pub code: Code,
-    /// For people: what, and why.
+    /// A human-readable explanation of what was refused and why.
     pub message: Cow<'static, str>,
-    /// Milliseconds after which a retry makes sense; with [`Code::Overloaded`].
+    /// The delay in milliseconds before a retry. Set with [`Code::Overloaded`].
     pub retry_ms: Option<u32>,
-    /// A client that is not admitted for this was not guessing (`limits.failed_auth_per_minute`).
+    /// Whether a refused CONNECT is exempt from `limits.failed_auth_per_minute`, because the client was not guessing
+    /// credentials.
     pub(crate) blameless: bool,
-    /// See [`Refused::without_data`].
+    /// Whether a CONNECT_ERROR omits `data`; see [`Refused::without_data`].
     pub(crate) without_data: bool,
 }
 
 impl Refused {
-    /// A refusal with this code and sentence.
+    /// Creates a refusal with this code and message.
     pub fn new(code: Code, message: impl Into<Cow<'static, str>>) -> Refused {
         Refused { code, message: message.into(), retry_ms: None, blameless: false, without_data: false }
     }
 
-    /// Nobody was guessing who is told this.
+    /// Exempts this refusal from the limit on failed authentications.
     pub(crate) fn blameless(self) -> Refused {
         Refused { blameless: true, ..self }
     }
 
-    /// A client that is not admitted is told the sentence alone, as by the reference server's `next(new Error(…))`.
+    /// Sends only the message in a CONNECT_ERROR, without `data`, like `next(new Error(…))` in the reference server.
     #[must_use]
     pub fn without_data(self) -> Refused {
         Refused { without_data: true, ..self }
     }
 
-    /// An argument is wrong.
+    /// Creates a `bad_request` refusal, for an invalid argument.
     pub fn bad_request(message: impl Into<Cow<'static, str>>) -> Refused {
         Refused::new(Code::BadRequest, message)
     }
 
-    /// It is not allowed.
+    /// Creates a `forbidden` refusal, for an action that is not allowed.
     pub fn forbidden(message: impl Into<Cow<'static, str>>) -> Refused {
         Refused::new(Code::Forbidden, message)
     }
 
-    /// A code of the program's own, such as `banned`.
+    /// Creates a refusal with an application-defined code, such as `banned`.
     pub fn own(code: impl Into<Cow<'static, str>>, message: impl Into<Cow<'static, str>>) -> Refused {
         Refused::new(Code::Own(code.into()), message)
     }
 
-    /// The object that answers an event which asked for an answer.
+    /// The JSON object that is sent as the ack of a refused event.
     pub(crate) fn answer(&self) -> String {
-        // No tree of values: a node that is flooded does little else than this.
+        // Serialized directly, without a `Value` tree, because a flooded node does little else.
         #[derive(Serialize)]
         struct Answer<'a> {
             code: &'a str,
@@ -151,11 +152,11 @@ impl Refused {
             retry_ms: Option<u32>,
         }
         let answer = Answer { code: self.code.as_str(), message: &self.message, ok: false, retry_ms: self.retry_ms };
-        // Strings and numbers always serialise.
+        // Serializing strings and numbers cannot fail.
         serde_json::to_string(&answer).unwrap_or_default()
     }
 
-    /// The object of a CONNECT_ERROR.
+    /// The JSON payload of a CONNECT_ERROR.
     pub(crate) fn connect_error(&self) -> String {
         if self.without_data {
             return json!({"message": self.message}).to_string();
@@ -176,17 +177,20 @@ impl From<Refusal> for Refused {
     fn from(why: Refusal) -> Refused {
         match why {
             Refusal::Overloaded { retry_ms } => {
-                let refused = Refused::new(Code::Overloaded, "the room cannot take this now");
+                let refused = Refused::new(Code::Overloaded, "the room is overloaded; retry later");
                 Refused { retry_ms: Some(retry_ms), ..refused }
             }
-            Refusal::LimitReached => Refused::new(Code::LimitReached, "the room lists as many members as it can"),
-            Refusal::StorageFull => Refused::new(Code::StorageFull, "history cannot be kept now"),
-            Refusal::NoQuorum => {
-                Refused::new(Code::NoQuorum, "other nodes may go on with the room, and are out of reach")
+            Refusal::LimitReached => Refused::new(Code::LimitReached, "the room's presence list is full"),
+            Refusal::StorageFull => Refused::new(Code::StorageFull, "history cannot be stored now"),
+            Refusal::NoQuorum => Refused::new(
+                Code::NoQuorum,
+                "no quorum: the room's other nodes are unreachable and may have taken it over",
+            ),
+            Refusal::Draining => Refused::new(Code::Draining, "this node is shutting down; reconnect"),
+            Refusal::Internal => {
+                Refused::new(Code::Internal, "internal error; the operation may or may not have taken effect")
             }
-            Refusal::Draining => Refused::new(Code::Draining, "this node is going away; reconnect"),
-            Refusal::Internal => Refused::new(Code::Internal, "nothing is known about the effect"),
-            Refusal::Timeout => Refused::new(Code::Timeout, "no answer in time; it may have had an effect"),
+            Refusal::Timeout => Refused::new(Code::Timeout, "timed out; the operation may have taken effect"),
         }
     }
 }

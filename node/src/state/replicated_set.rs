@@ -14,42 +14,43 @@ use std::{
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
 use xxhash_rust::xxh3::xxh3_64;
 
-/// What is known of one kind.
+/// A grow-only set that is replicated to every node.
 pub(crate) trait Facts {
-    /// One thing to know.
+    /// One entry of the set.
     type Fact: Clone + Serialize + DeserializeOwned + Send + Sync;
 
-    /// What the kind is called, between nodes and in the name of its file.
+    /// The name of the set in peer requests and in its file name.
     const KIND: &'static str;
 
-    /// Takes facts over, at once for everybody whom they are about; `false` if there is no place for all of them.
+    /// Merges entries into the set and applies them immediately. Returns `false` if they do not all fit.
     fn learn(&self, facts: Vec<Self::Fact>) -> bool;
 
-    /// Everything that is known.
+    /// All entries of the set.
     fn all(&self) -> Vec<Self::Fact>;
 
-    /// The same for all who know the same, in whatever order they learned it.
+    /// A hash of the entries that does not depend on their order.
     fn digest(&self) -> u64 {
         self.all().iter().map(|fact| xxh3_64(&json(fact))).fold(0, |all, one| all ^ one)
     }
 
-    /// Whether this node has any use for them.
+    /// Whether this node uses the set.
     fn matter(&self) -> bool {
         true
     }
 
-    /// Gives up what means nothing any more.
+    /// Removes expired entries.
     fn expire(&self) {}
 }
 
-/// What nodes say to each other. The answer is everything that the other one knows, or nothing if that is the same.
+/// A request to a peer: new entries and the sender's digest. The reply is the peer's whole set, or empty if the digests
+/// match.
 #[derive(Serialize, Deserialize)]
 struct News<F> {
     facts: Vec<F>,
     digest: u64,
 }
 
-/// What is said has names as keys, which always serialise.
+/// Serialization cannot fail, because all map keys are strings.
 fn json(value: &impl Serialize) -> Vec<u8> {
     serde_json::to_vec(value).unwrap_or_default()
 }
@@ -59,10 +60,10 @@ pub(super) fn said<T: Facts>(set: &T, facts: Vec<T::Fact>) -> Vec<u8> {
     json(&News { facts, digest: set.digest() })
 }
 
-/// Another node tells what it knows; the answer.
+/// Merges the entries in a peer's request and returns the reply.
 pub(crate) fn handle<T: Facts>(set: &T, said: &[u8]) -> Option<Vec<u8>> {
     let News { facts, digest } = serde_json::from_slice(said).ok()?;
-    // What does not fit here is known to whoever tells it.
+    // Entries that do not fit here are still held by the sender.
     set.learn(facts);
     Some(json(&if set.digest() == digest { Vec::new() } else { set.all() }))
 }
@@ -72,7 +73,7 @@ pub(super) fn file(directory: &Path, kind: &str) -> PathBuf {
     directory.join(format!("{kind}.json"))
 }
 
-/// What the file of a data directory holds; nothing if there is none.
+/// Reads the set from a data directory. A missing file is an empty set.
 pub(crate) fn read<F: DeserializeOwned>(directory: &Path, kind: &str) -> Vec<F> {
     let file = file(directory, kind);
     let facts = match fs::read(&file) {
@@ -81,12 +82,12 @@ pub(crate) fn read<F: DeserializeOwned>(directory: &Path, kind: &str) -> Vec<F> 
         Err(error) => Err(error.to_string()),
     };
     facts.unwrap_or_else(|error| {
-        tracing::error!(file = %file.display(), error, "what it held is lost here; other nodes may know");
+        tracing::error!(file = %file.display(), error, "cannot read the replicated set from its file; other nodes may restore its entries");
         Vec::new()
     })
 }
 
-/// All of it or nothing, also when the machine stops in the middle.
+/// Replaces the file atomically, even if the machine crashes during the write.
 pub(super) fn write(facts: &impl Serialize, file: &Path) -> io::Result<()> {
     let new = file.with_extension("new");
     let mut out = fs::File::create(&new)?;

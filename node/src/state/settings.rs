@@ -1,7 +1,7 @@
-//! What the configuration says at this moment, and what follows from it.
+//! The current configuration and the values derived from it.
 //!
-//! Invariants: a value is made whole and never changes; who looks twice may see two of them, who holds one sees one. Shards
-//! look once a turn (`gateway/turn`), all others whenever they need something.
+//! Invariants: a `Settings` value is immutable, and a reload replaces it as a whole. Two loads may return different
+//! values, so hold one for a consistent view. Shards load it once per turn, and other threads on each use.
 
 use std::{sync::Arc, time::Duration};
 
@@ -10,29 +10,29 @@ use protocol::{engine::session::SessionConfig, socketio::DecoderLimits};
 
 use crate::{config::Config, policy::Policy, state::client_limits};
 
-/// Time a closing polling session waits for a poll to put its last packets in (`protocol.md` 6); less where a client that
-/// does not poll is given up sooner.
+/// How long a closing polling session waits for a poll that can carry its last packets. The heartbeat timeout applies
+/// instead if it is shorter.
 const POLLING_CLOSE_WAIT_MAX: Duration = Duration::from_secs(30);
 
-/// See the module.
+/// An immutable snapshot of the configuration and the values derived from it.
 #[derive(Debug)]
 pub(crate) struct Settings {
     pub(crate) config: Config,
-    /// What a new Engine.IO session is told.
+    /// Parameters of new Engine.IO sessions.
     pub(crate) session: Arc<SessionConfig>,
-    /// What a message may be like.
+    /// Limits for decoding client messages.
     pub(crate) decoder: DecoderLimits,
-    /// What a client may do.
+    /// Per-client rate limits.
     pub(crate) conduct: client_limits::Limits,
-    /// Who may do what, and what rooms keep.
+    /// Authorization rules and history retention.
     pub(crate) policy: Policy,
 }
 
-/// The place where all find the settings in force.
+/// A shared handle to the current settings.
 pub(crate) type Live = Arc<ArcSwap<Settings>>;
 
 impl Settings {
-    /// What follows from a checked configuration.
+    /// Derives the settings from a validated configuration.
     pub(crate) fn new(config: Config) -> Settings {
         Settings {
             session: Arc::new(session(&config)),

@@ -1,7 +1,6 @@
-//! That this node is asked to stop, how urgently, and how far it is.
+//! Graceful shutdown state: whether a shutdown was requested, how urgent it is, and its progress.
 //!
-//! Invariants: urgency only rises; whoever asks again for what was asked already changes nothing; nothing here waits but
-//! who wants to.
+//! Invariants: urgency only rises, and a repeated request changes nothing. Only `reaches` waits.
 
 use std::sync::{
     Mutex, PoisonError,
@@ -15,22 +14,22 @@ use tokio_util::sync::CancellationToken;
 
 use super::forwarding::Carried;
 
-/// How a stop is to go.
+/// How quickly the node shuts down.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Urgency {
-    /// Not at all.
+    /// No shutdown was requested.
     #[default]
     None,
-    /// As configured.
+    /// Connections are drained at the configured pace.
     Paced,
     /// Connections are closed at once; slots are handed over.
     AtOnce,
-    /// Slots are not waited for either: their other copies take over.
+    /// The node also skips the slot handover, and the replicas take over.
     Abandoned,
 }
 
 impl Urgency {
-    /// What one more signal makes of it.
+    /// The urgency after one more signal.
     pub(crate) fn next(self) -> Urgency {
         match self {
             Urgency::None => Urgency::Paced,
@@ -40,25 +39,25 @@ impl Urgency {
     }
 }
 
-/// How far a stop is.
+/// The phase of a graceful shutdown.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum DrainState {
-    /// There is none.
+    /// No shutdown is in progress.
     #[default]
     Serving,
-    /// Nobody is sent here any more who asks for readiness.
+    /// The readiness probe fails, so load balancers stop sending new clients.
     Announced,
-    /// New sessions are refused, connections told to leave.
+    /// New sessions are refused, and existing connections are being closed.
     Closing,
-    /// Other nodes take over slots.
+    /// Other nodes are taking over the slots.
     HandingOver,
-    /// The store is written.
+    /// The store is being flushed.
     Storing,
 }
 
 impl DrainState {
-    /// The word in JSON and in logs.
+    /// The phase's name in JSON and in logs.
     pub fn as_str(self) -> &'static str {
         match self {
             DrainState::Serving => "serving",
@@ -70,28 +69,28 @@ impl DrainState {
     }
 }
 
-/// A stop, as of at most a second ago.
+/// The progress of a graceful shutdown, at most one second old.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct DrainReport {
-    /// How far it is.
+    /// The current phase.
     pub state: DrainState,
-    /// Connections when it began.
+    /// The number of connections when the drain began.
     pub total: u64,
-    /// Connections that are left.
+    /// The number of connections still open.
     pub remaining: u64,
-    /// Those that were told to leave in the last second.
+    /// The number of connections closed in the last second.
     pub rate: u64,
-    /// Milliseconds until the last one is told.
+    /// The estimated milliseconds until the last connection is closed.
     pub eta_ms: u64,
-    /// Slots that no other node has yet; `None` if they were not counted.
+    /// The number of slots not yet handed over. Null if they were not counted.
     pub slots: Option<u32>,
 }
 
-/// See the module.
+/// The shutdown request and the drain's progress, shared by all threads.
 #[derive(Debug, Default)]
 pub(crate) struct Departure {
     urgency: watch::Sender<Urgency>,
-    /// Connections that were told to leave.
+    /// Number of connections that the drain has disconnected.
     told: AtomicUsize,
     report: Mutex<DrainReport>,
     refuses_sessions: AtomicBool,
@@ -100,7 +99,7 @@ pub(crate) struct Departure {
 }
 
 impl Departure {
-    /// At least so urgent from now on, because of `why`.
+    /// Raises the urgency to at least `urgency`, and logs `why` as the cause.
     pub(crate) fn ask(&self, urgency: Urgency, why: &str) {
         let raised = self.urgency.send_if_modified(|now| {
             let raised = *now < urgency;
@@ -110,23 +109,23 @@ impl Departure {
         match urgency {
             _ if !raised => {}
             Urgency::None => {}
-            Urgency::Paced => tracing::info!(why, "asked to stop"),
-            Urgency::AtOnce => tracing::warn!(why, "asked to stop sooner: connections are closed at once"),
-            Urgency::Abandoned => tracing::warn!(why, "asked to stop now: slots are not waited for"),
+            Urgency::Paced => tracing::info!(why, "asked to stop: graceful shutdown begins"),
+            Urgency::AtOnce => tracing::warn!(why, "asked to stop sooner: closing all connections now"),
+            Urgency::Abandoned => tracing::warn!(why, "asked to stop now: skipping the slot handover"),
         }
     }
 
-    /// One step more urgent.
+    /// Raises the urgency by one step.
     pub(crate) fn press(&self, why: &str) {
         self.ask(self.urgency().next(), why);
     }
 
-    /// How urgent it is.
+    /// The current urgency.
     pub(crate) fn urgency(&self) -> Urgency {
         *self.urgency.borrow()
     }
 
-    /// Completes when it is at least so urgent. Cancel safe.
+    /// Completes when the urgency is at least `urgency`. Cancel safe.
     pub(crate) async fn reaches(&self, urgency: Urgency) {
         // The sender lives as long as `self`.
         let _ = self.urgency.subscribe().wait_for(|now| *now >= urgency).await;
@@ -142,7 +141,8 @@ impl Departure {
         !self.refuses_sessions.load(Ordering::Acquire)
     }
 
-    /// Cancelled when what is carried for other nodes has to come to its end.
+    /// Cancelled at the end of a drain. Requests forwarded to other nodes must then finish, and new publishes are
+    /// refused.
     pub(crate) fn last_call(&self) -> &CancellationToken {
         &self.last_call
     }
@@ -152,22 +152,22 @@ impl Departure {
         &self.carried
     }
 
-    /// So many more connections were told to leave.
+    /// Adds to the count of connections that the drain has disconnected.
     pub(crate) fn note_told(&self, told: usize) {
         self.told.fetch_add(told, Ordering::Relaxed);
     }
 
-    /// Connections that were told to leave until now.
+    /// Number of connections that the drain has disconnected so far.
     pub(crate) fn told(&self) -> usize {
         self.told.load(Ordering::Relaxed)
     }
 
-    /// How far it is.
+    /// The progress of the drain.
     pub(crate) fn report(&self) -> DrainReport {
         self.report.lock().unwrap_or_else(PoisonError::into_inner).clone()
     }
 
-    /// Changes what is said about it.
+    /// Updates the progress report.
     pub(crate) fn note(&self, change: impl FnOnce(&mut DrainReport)) {
         change(&mut self.report.lock().unwrap_or_else(PoisonError::into_inner));
     }

@@ -1,6 +1,6 @@
-//! How busy the threads are that clients and nodes wait for: how much of the time their runtimes had something to do.
+//! Measures the fraction of time that each of the node's runtime threads is busy.
 //!
-//! Invariants: a runtime measures itself, before and after it waits; what is kept here is only read when somebody looks.
+//! Each tokio runtime measures its own busy time. This module only reads the totals when metrics are scraped.
 
 use std::{
     sync::OnceLock,
@@ -11,7 +11,7 @@ use tokio::runtime::{Handle, RuntimeMetrics};
 
 use crate::metrics::{ByThread, SecondsGauge};
 
-/// The shortest time that a share of means something.
+/// The shortest interval that gives a meaningful busy ratio.
 const LOOK_MIN: Duration = Duration::from_secs(1);
 
 /// The monitored threads and their runtimes. A thread's index is its position in [`Threads::names`].
@@ -42,7 +42,7 @@ impl Threads {
         self.shards + 1
     }
 
-    /// The thread with this index is the one that calls, from its runtime.
+    /// Registers the calling thread's runtime under the index `thread`.
     pub(crate) fn join(&self, thread: usize) {
         if let Some(place) = self.runtimes.get(thread) {
             place.get_or_init(|| Handle::current().metrics());
@@ -56,7 +56,7 @@ impl Threads {
     }
 }
 
-/// What was seen at the last look.
+/// The busy times at the previous sample.
 #[derive(Debug, Default)]
 pub(crate) struct Seen {
     at: Option<Instant>,
@@ -64,7 +64,8 @@ pub(crate) struct Seen {
 }
 
 impl Seen {
-    /// Says how much of the time since the last look each thread was busy. Who looks again at once sees what the last one saw.
+    /// Sets each thread's busy ratio since the previous sample. Within `SAMPLE_INTERVAL_MIN` of that sample, the ratios
+    /// stay unchanged.
     pub(crate) fn look(&mut self, threads: &Threads, ratio: &ByThread<SecondsGauge>, now: Instant) {
         let passed = self.at.map(|at| now.saturating_duration_since(at));
         if passed.is_some_and(|passed| passed < LOOK_MIN) {
@@ -74,7 +75,8 @@ impl Seen {
         self.at = Some(now);
         for (thread, (now, before)) in self.busy.iter().zip(before).enumerate() {
             if let (Some(ratio), Some(passed)) = (ratio.of(thread), passed) {
-                // A runtime says what it did when it waits next, so that a little of before may count now.
+                // A runtime publishes its busy time only when it parks, so the ratio can include earlier work and
+                // exceed 1.
                 ratio.set(now.saturating_sub(before).div_duration_f64(passed).min(1.0));
             }
         }

@@ -1,7 +1,9 @@
-//! Rooms whose past was deleted: what they said until then is shown to nobody any more, on any node.
+//! Tombstones for deleted room history. No node delivers a message that is older than its room's tombstone.
 //!
-//! Invariants: a past is only ever deleted further; what of it is on disk is never read again, and goes when it is old enough; a
-//! room whose past was deleted has another epoch from then on, which is its lineage with a mark in it.
+//! Invariants:
+//! - A tombstone only moves forward in time.
+//! - Deleted messages on disk are never read again, and are removed when they expire.
+//! - Each deletion gives the room a new epoch: the slot's epoch XOR a mask derived from the tombstone.
 
 use std::{collections::HashMap, path::Path, sync::Arc};
 
@@ -17,31 +19,31 @@ use crate::state::{
     settings::Live,
 };
 
-/// Bytes of names that are remembered. A request and its answer between nodes hold all of them.
+/// Limit on the total bytes of room names. One request or reply between nodes must hold all of them.
 const NAME_BYTES_MAX: usize = 2 * 1024 * 1024;
 
-/// See the module.
+/// The tombstone of each room whose history was deleted.
 #[derive(Debug, Default)]
 pub(crate) struct Forgotten {
-    /// Until when, Unix milliseconds, exclusive.
+    /// Per room, the time before which messages are deleted, in Unix milliseconds.
     rooms: ArcSwap<HashMap<RoomKey, u64>>,
 }
 
 impl Forgotten {
-    /// What a data directory knows.
+    /// Loads the tombstones from a data directory.
     pub(crate) fn read(directory: &Path) -> Forgotten {
         let forgotten = Forgotten::default();
         forgotten.add(&replicated_set::read(directory, Forgotten::KIND));
         forgotten
     }
 
-    /// What was stamped earlier is deleted, Unix milliseconds; 0 = nothing is.
+    /// The time before which the room's messages are deleted, in Unix milliseconds; 0 if none are.
     pub(crate) fn until(&self, room: &RoomKey) -> u64 {
         let rooms = self.rooms.load();
         if rooms.is_empty() { 0 } else { rooms.get(room).copied().unwrap_or(0) }
     }
 
-    /// What the room's epoch differs by from its lineage, bit by bit; 0 = nothing.
+    /// The XOR mask that turns the slot's epoch into the room's epoch; 0 if no history was deleted.
     pub(crate) fn mark(&self, room: &RoomKey) -> u64 {
         match self.until(room) {
             0 => 0,
@@ -49,7 +51,7 @@ impl Forgotten {
         }
     }
 
-    /// Takes over until when the past of rooms is deleted; `false` if there is no place for all of them.
+    /// Merges tombstones. Returns `false` if they do not all fit.
     fn add(&self, facts: &[Fact]) -> bool {
         let mut fits = true;
         self.rooms.rcu(|rooms| {
@@ -80,7 +82,7 @@ impl Forgotten {
     }
 }
 
-/// Namespace, room, and until when.
+/// A tombstone: namespace, room, and the time before which messages are deleted.
 type Fact = (String, String, u64);
 
 impl Facts for Forgotten {
@@ -97,7 +99,7 @@ impl Facts for Forgotten {
     }
 }
 
-/// What rooms keep and show, without what was deleted.
+/// The retention policy of rooms, with deleted history excluded.
 #[derive(Debug)]
 pub(crate) struct Past {
     pub(crate) live: Live,
@@ -140,7 +142,7 @@ mod tests {
         let forgotten = Forgotten::default();
         let room = |n: usize| fact(&format!("{n:01000}"), 1);
         let many: Vec<Fact> = (0..NAME_BYTES_MAX / 1_000).map(room).collect();
-        assert!(!forgotten.add(&many), "each has a separator, too");
-        assert!(forgotten.add(&[room(3)]), "it is there already");
+        assert!(!forgotten.add(&many), "each key also has a separator");
+        assert!(forgotten.add(&[room(3)]), "the room already has a tombstone");
     }
 }

@@ -37,12 +37,12 @@ impl Certificate {
         })
     }
 
-    /// When it expires, in Unix seconds.
+    /// The expiry time, in Unix seconds.
     pub(crate) fn expires(&self) -> i64 {
         self.expires
     }
 
-    /// Its SubjectPublicKeyInfo.
+    /// The certificate's SubjectPublicKeyInfo.
     pub(crate) fn public_key_info(&self) -> &[u8] {
         &self.public_key_info
     }

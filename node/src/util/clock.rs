@@ -1,4 +1,4 @@
-//! The two clocks of the node, read nowhere else: everything below takes `now` as an argument.
+//! The node's monotonic and wall clocks. They are read only here; lower layers take `now` as an argument.
 
 use std::time::{Duration, Instant, SystemTime};
 
@@ -8,7 +8,7 @@ pub(crate) fn now() -> Instant {
     Instant::now()
 }
 
-/// Wall time in Unix milliseconds, for stamps that people and other nodes read.
+/// Wall time in Unix milliseconds, for timestamps that people and other nodes read.
 #[expect(clippy::disallowed_methods, reason = "the node's one place that reads wall time")]
 pub(crate) fn wall_ms() -> u64 {
     let since = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).unwrap_or(Duration::ZERO);

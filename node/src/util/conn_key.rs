@@ -1,15 +1,15 @@
-//! The name of a connection inside its shard.
+//! The key of a connection within its shard.
 //!
-//! Invariant: a key names one connection for ever; a place that is used again gets another serial.
+//! Invariant: a key never refers to another connection. A reused table index gets a new serial.
 
-/// A map whose keys this node has made. Nobody can choose them so that they collide, and a cheap hash does.
+/// A map for keys that this node generates. Clients cannot choose colliding keys, so a cheap hash is enough.
 pub(crate) type OwnMap<K, V> = foldhash::HashMap<K, V>;
 
-/// See the module.
+/// A generational index into a shard's connection table.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub(crate) struct ConnKey {
-    /// The place in the shard's table.
+    /// The index in the shard's table.
     pub(crate) index: u32,
-    /// Which of its users, one after the other, is meant.
+    /// Distinguishes the connections that use the same index one after another.
     pub(crate) serial: u32,
 }

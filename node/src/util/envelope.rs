@@ -1,7 +1,9 @@
-//! Between events and bytes: what members receive for a publish, and what history looks like in an answer.
+//! Encodes events as the payloads that members receive, and formats stored payloads as history items.
 //!
-//! Invariants: arguments are never parsed further than their array's elements; the bytes of a publish are made once, at
-//! its origin; an item shows the very text of the event and arguments that members received.
+//! Invariants:
+//! - Arguments are never parsed deeper than the elements of their array.
+//! - A publish is encoded once, on the node where it originates.
+//! - A history item contains exactly the event name and argument text that members received.
 
 mod inline;
 mod name;
@@ -23,31 +25,31 @@ pub(crate) use inline::{from_text, to_text};
 pub(crate) use name::{EventName, Name};
 pub(crate) use placeholder::names_each_once;
 
-/// Attachments the stock client's parser takes in one packet (since socket.io-parser 4.2.6).
+/// Maximum attachments that the stock client's parser accepts in one packet (since socket.io-parser 4.2.6).
 pub(crate) const ATTACHMENTS_MAX: usize = 10;
 
-/// The arguments of an event, its name in front of them. `args` are an array.
+/// Prepends an event name to its arguments, which must be a JSON array.
 pub(crate) fn named<'a>(event: impl Into<EventName<'a>>, args: &Args) -> Args {
     Args { json: array(event.into(), args).concat().into(), attachments: args.attachments.clone() }
 }
 
 /// The arguments of an event without its name. The attachments are shared.
 pub(crate) fn without_name(all: &Args) -> Args {
-    // What was decoded is an array that starts with the name.
+    // The decoder has checked that this is an array that starts with the name.
     let args: Vec<&str> = all.elements().unwrap_or_default().iter().skip(1).map(|element| element.get()).collect();
     Args { json: format!("[{}]", args.join(",")).into(), attachments: all.attachments.clone() }
 }
 
-/// The payload of a publish: the event as every member with JSON receives it, as WebSocket frames.
+/// Encodes the payload of a publish: the WebSocket frames that every JSON member receives.
 ///
-/// With `id` it is a question to everybody, who answer with the same id.
+/// With `id`, the event expects an ack, and all recipients use that ack id.
 pub(crate) fn payload<'a>(namespace: &str, event: impl Into<EventName<'a>>, id: Option<u64>, args: &Args) -> Bytes {
     let array = array(event.into(), args);
     let parts = array.each_ref().map(|part| part.as_bytes());
     frames(&encode_event(namespace, id, &parts, &args.attachments))
 }
 
-/// The parts of an event's array: its name, and the text of its arguments as it is.
+/// The parts of an event's JSON array: the name, and the unchanged text of the arguments.
 fn array<'a>(event: EventName<'_>, args: &'a Args) -> [Cow<'a, str>; 4] {
     let name = event.to_json();
     let inside = args.json.trim_ascii_start().strip_prefix('[').unwrap_or("]");
@@ -61,7 +63,7 @@ fn frames(packet: &Encoded) -> Bytes {
     Bytes::from(out.into_boxed_slice())
 }
 
-/// The event a payload holds, its name in front of its arguments; `None` if it is not one of ours.
+/// Decodes a payload into an event's array, name first. Returns `None` if it is not a valid event payload.
 pub(crate) fn open(payload: &Bytes, namespace: &str) -> Option<Args> {
     let mut messages = frame::messages(payload);
     let Some(Ok(Message::Text(text))) = messages.next() else { return None };
@@ -73,17 +75,17 @@ pub(crate) fn open(payload: &Bytes, namespace: &str) -> Option<Args> {
             Ok(Message::Text(_)) | Err(_) => return None,
         }
     }
-    // What names an attachment that does not exist was refused when it came.
+    // Placeholders for missing attachments were already refused when the event was received.
     placeholders(&json, attachments.len()).ok()?;
     Some(Args { json, attachments })
 }
 
-/// The event a frame holds: its name, and its arguments apart from it. `None` if it is not one of ours.
+/// Decodes a frame into its event's name and arguments. Returns `None` if it holds no valid event.
 pub(crate) fn opened(frame: &Frame) -> Option<(String, Args)> {
     event_of(&frame.payload, frame.room.namespace())
 }
 
-/// The event that a payload holds: its name, and its arguments apart from it. `None` if it is not one of ours.
+/// Decodes a payload into its event's name and arguments. Returns `None` if it holds no valid event.
 pub(crate) fn event_of(payload: &Bytes, namespace: &str) -> Option<(String, Args)> {
     let all = open(payload, namespace)?;
     let name = all.event_name().ok()?.into_owned();
@@ -91,7 +93,7 @@ pub(crate) fn event_of(payload: &Bytes, namespace: &str) -> Option<(String, Args
     Some((name, args))
 }
 
-/// The JSON array of an encoded event: behind its type, its number of attachments and its namespace.
+/// The JSON array of an encoded event, which follows its type, attachment count and namespace.
 fn array_of<'a>(text: &'a str, namespace: &str) -> Option<&'a str> {
     let text = match text.split_at_checked(1)? {
         ("2", rest) => rest,
@@ -101,20 +103,20 @@ fn array_of<'a>(text: &'a str, namespace: &str) -> Option<&'a str> {
     if namespace == "/" { Some(text) } else { text.strip_prefix(namespace)?.strip_prefix(',') }
 }
 
-/// History as an answer shows it: a JSON array of `Item`s (`interface.md` 1.1), and what their placeholders point to.
+/// History formatted for an ack: a JSON array of items, and the attachments that their placeholders refer to.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(crate) struct Items {
-    /// The array's text.
+    /// The JSON text of the array.
     pub(crate) json: String,
-    /// In the order of their numbers.
+    /// The attachments, indexed by placeholder number.
     pub(crate) attachments: Vec<Bytes>,
 }
 
-/// Shows frames as items to a client with that parser.
+/// Formats frames as history items for a client with this parser.
 ///
-/// A packet of JSON takes at most ten attachments. With more, and where an event without attachments has a placeholder of
-/// its own in it (anybody may publish one), binary values come as `{"$base64": "…"}` and the answer has no attachments at
-/// all.
+/// Binary values are normally sent as attachments. They are sent as `{"$base64": "…"}` instead if they exceed the ten
+/// attachments of a JSON packet, or if an event without attachments contains a literal placeholder, which any client
+/// can publish.
 pub(crate) fn items<'a>(frames: impl Iterator<Item = &'a Frame>, parser: Parser) -> Items {
     let opened: Vec<(&Frame, Args)> =
         frames.filter_map(|frame| Some((frame, open(&frame.payload, frame.room.namespace())?))).collect();
@@ -122,7 +124,7 @@ pub(crate) fn items<'a>(frames: impl Iterator<Item = &'a Frame>, parser: Parser)
     let forged = opened.iter().any(|(_, args)| args.attachments.is_empty() && placeholder::may_occur(&args.json));
     let fits = match parser {
         Parser::Json | Parser::Old => total <= ATTACHMENTS_MAX,
-        // Binary is a value like others.
+        // msgpack encodes binary values inline, so it has no limit.
         Parser::MsgPack => true,
     };
     let inline = fits && !forged;
@@ -140,7 +142,8 @@ pub(crate) fn items<'a>(frames: impl Iterator<Item = &'a Frame>, parser: Parser)
     items
 }
 
-/// One frame as an item by itself, binary values as `{"$base64": "…"}`; `None` if it holds no event of ours.
+/// Formats one frame as a history item, with binary values as `{"$base64": "…"}`. Returns `None` if it holds no valid
+/// event.
 pub(crate) fn item(frame: &Frame) -> Option<String> {
     let mut items = Items::default();
     put_item(&mut items, frame, &open(&frame.payload, frame.room.namespace())?, false)?;
@@ -170,8 +173,8 @@ fn put_item(items: &mut Items, frame: &Frame, args: &Args, inline: bool) -> Opti
     Some(())
 }
 
-/// Points placeholders at the answer's attachments, or puts the bytes in their place. A publish names each attachment
-/// once (`placeholder::names_each_once`), so an answer never holds one twice.
+/// Renumbers an argument's placeholders for the reply's attachments, or replaces them with base64. A publish refers to
+/// each attachment once (`names_each_once`), so a reply never holds one twice.
 fn put_binary(items: &mut Items, arg: &str, own: &[Bytes], inline: bool) {
     let Items { json, attachments } = items;
     placeholder::replace(arg, own.len(), json, |num, json| {
@@ -186,32 +189,32 @@ fn put_binary(items: &mut Items, arg: &str, own: &[Bytes], inline: bool) {
     });
 }
 
-/// A lineage as clients see it.
+/// Formats a lineage as the epoch string that clients see.
 pub(crate) fn epoch(lineage: u64) -> String {
     URL_SAFE_NO_PAD.encode(lineage.to_be_bytes())
 }
 
-/// The lineage of an epoch; `None` if we never gave it out.
+/// Parses an epoch string into its lineage. Returns `None` if it is malformed.
 pub(crate) fn lineage(epoch: &str) -> Option<u64> {
     let bytes = URL_SAFE_NO_PAD.decode(epoch).ok()?;
     Some(u64::from_be_bytes(bytes.try_into().ok()?))
 }
 
-/// The payload of an event that is made here.
+/// Encodes the payload of an event that the node itself emits.
 pub(crate) fn notice(namespace: &str, event: &str, body: &Value) -> Bytes {
     let array = json!([event, body]).to_string();
     frames(&encode_event(namespace, None, &[array.as_bytes()], &[]))
 }
 
-/// The payload of a notice that a member came to a room or left it; `member` is the JSON text of one.
+/// Encodes the payload of a presence notice. `member` is the member's JSON text.
 pub(crate) fn member_notice(room: &RoomKey, event: &str, member: &str) -> Bytes {
-    // Strings always serialise.
+    // Serializing a string cannot fail.
     let name = |name: &str| serde_json::to_string(name).unwrap_or_default();
     let array = format!(r#"[{},{{"room":{},"member":{member}}}]"#, name(event), name(room.room()));
     frames(&encode_event(room.namespace(), None, &[array.as_bytes()], &[]))
 }
 
-/// An answer's array around its one object.
+/// Wraps a JSON object as the arguments of an ack.
 pub(crate) fn answer(object: &str, attachments: Vec<Bytes>) -> Args {
     Args { json: ByteString::from(["[", object, "]"].concat()), attachments }
 }
@@ -222,7 +225,7 @@ pub(crate) mod tests {
 
     use super::*;
 
-    /// The frame `n` of a room.
+    /// Builds the frame at offset `n` of a room.
     pub(crate) fn frame_of(namespace: &str, n: u64, payload: Bytes) -> Frame {
         let room = RoomKey::new(namespace, "a");
         let origin = Origin { node: NodeId(0), generation: 1, shard: 0, oseq: n };
@@ -292,12 +295,11 @@ pub(crate) mod tests {
     fn a_placeholder_that_somebody_typed_points_at_nobodys_bytes() {
         let frames = [binary(r#"{"_placeholder":true,"num":99}"#, &[], 1), binary(PLACEHOLDER, &[b"hi"], 2)];
         let items = items(frames.iter(), Parser::Json);
-        assert!(items.attachments.is_empty(), "the answer would be a binary packet, and its 99 an error");
+        assert!(items.attachments.is_empty(), "the reply would be a binary packet with the invalid placeholder 99");
         assert!(items.json.contains(r#""args":[{"_placeholder":true,"num":99}]"#), "{}", items.json);
     }
 
-    /// Found by fuzzing: the placeholder with more in it than the stock client writes kept its number, and pointed at what
-    /// another event had brought.
+    /// A placeholder with extra keys must be renumbered too, or it would refer to another event's attachment.
     #[test]
     fn every_item_of_an_answer_has_its_own_bytes_however_its_placeholders_are_written() {
         let more = r#"{"_placeholder":true,"num":0,"x":1}"#;

@@ -1,10 +1,10 @@
-//! Files that are looked at again while the node runs: certificates and keys here, the configuration in `configuration`.
+//! Polls files for changes while the node runs: certificates, keys and the configuration.
 //!
 //! Invariants:
-//! - files are compared by content, whatever became of their names: that survives the symbolic links Kubernetes swaps, and
-//!   costs small reads every few seconds;
-//! - what cannot serve (unreadable, wrong, torn between two writes) changes nothing: the old goes on, it is said once, and the
-//!   next look tries again.
+//! - Files are compared by content. This works when Kubernetes swaps symbolic links, and costs a few small reads every
+//!   few seconds.
+//! - An unusable file (unreadable, invalid or partly written) changes nothing. The previous value stays in use, the
+//!   error is logged once, and the next poll tries again.
 
 use std::{fs, io::Read, path::Path, time::Duration};
 
@@ -13,15 +13,15 @@ use tokio::time::sleep;
 
 use crate::metrics::{By, ReloadResult};
 
-/// How often files are looked at.
+/// Interval between polls.
 pub(crate) const LOOK_EVERY: Duration = Duration::from_secs(2);
-/// Chains and sets of keys are small; whatever is longer is the wrong file.
+/// Maximum bytes read from a file. Certificate chains and key sets are small, so a longer file is the wrong file.
 const FILE_BYTES_MAX: u64 = 1024 * 1024;
 
 /// Reads a small file.
 ///
 /// # Errors
-/// A sentence that says why it cannot be read.
+/// A message that names the file and the cause.
 pub(crate) fn read(path: &Path) -> Result<Vec<u8>, String> {
     let mut bytes = Vec::new();
     fs::File::open(path)
@@ -30,8 +30,8 @@ pub(crate) fn read(path: &Path) -> Result<Vec<u8>, String> {
     Ok(bytes)
 }
 
-/// Looks again and again, and never ends. `look` takes over what is new and answers whether something was, or why what is
-/// there cannot serve; `what` is what the log calls it.
+/// Calls `reload` periodically and never returns. `reload` applies any change and returns whether there was one, or why
+/// the file is unusable. `what` names the file in the log.
 pub(crate) async fn watch(
     what: &str,
     reloads: &By<ReloadResult, Counter>,
@@ -51,7 +51,7 @@ pub(crate) async fn watch(
             Err(error) if told.as_ref() == Some(&error) => {}
             Err(error) => {
                 reloads.of(ReloadResult::Refused).inc();
-                tracing::error!(what, %error, "cannot be replaced; the old goes on");
+                tracing::error!(what, %error, "cannot be replaced; the previous one stays in use");
                 told = Some(error);
             }
         }

@@ -1,11 +1,11 @@
-//! Requests to one other program over HTTP or HTTPS: a backend, a set of keys.
+//! An HTTP and HTTPS client for one URL, such as a backend or a JWKS endpoint.
 //!
 //! Invariants:
-//! - a request ends within its time, with an answer of bounded size or an error that says why there is none;
-//! - no more than `Limits::concurrency` are under way; whoever comes then waits within his own time;
-//! - redirects are not followed: asked is whom the configuration names, and nobody else;
-//! - connections are kept and used again. They live on the runtime that asked, so one runtime asks;
-//! - a request is repeated once, on a new connection, if a pooled connection breaks before the response begins.
+//! - A request ends within its timeout, with a response of bounded size or an error that names the cause.
+//! - At most `Limits::concurrency` requests are in flight. Further requests wait, within their own timeout.
+//! - Redirects are not followed, so only the configured host is contacted.
+//! - Connections are pooled. They live on the runtime that opened them, so use a client from one runtime only.
+//! - A request is repeated once, on a new connection, if a pooled connection breaks before the response begins.
 
 mod connect;
 mod trust;
@@ -32,22 +32,23 @@ use tokio::{sync::Semaphore, time::timeout};
 use crate::util::{clock, url::Url};
 use connect::{Connector, Opened};
 
-/// Many servers close a connection that was idle for five seconds, Node's among them: a request must not meet that moment.
+/// Idle timeout of pooled connections. Many servers, including Node.js, close theirs after five seconds, which would
+/// race with a request.
 const IDLE_MAX: Duration = Duration::from_secs(4);
-/// What the head of an answer may take.
+/// Maximum size of a response head.
 const HEAD_BYTES_MAX: usize = 64 * 1024;
-/// Only `LARGE_BODIES_MAX` response bodies of more bytes than this are read at once.
+/// Size above which a response body counts as large. At most `LARGE_BODIES_MAX` large bodies are read at once.
 const LARGE_BODY_BYTES: usize = 2 * 1024 * 1024;
 const LARGE_BODIES_MAX: usize = 2;
 
-/// What a client may cost.
+/// Resource limits of an HTTP client.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Limits {
-    /// How long a request may take, with everything: waiting for its turn, address, connection, answer.
+    /// Total time for a request, including queueing, DNS, connecting and reading the response.
     pub(crate) timeout: Duration,
-    /// The longest body of an answer.
+    /// Maximum size of a response body.
     pub(crate) answer_bytes: usize,
-    /// Requests under way at once.
+    /// Maximum number of requests in flight.
     pub(crate) concurrency: usize,
 }
 
@@ -63,26 +64,26 @@ pub(crate) struct Client {
     limits: Limits,
 }
 
-/// What came back, whatever its status.
+/// A response with any status.
 #[derive(Debug)]
 pub(crate) struct Answer {
     pub(crate) status: StatusCode,
     pub(crate) body: Bytes,
 }
 
-/// Why there is no answer. Whether the other side did what was asked is unknown, but for `Unreachable`.
+/// Why a request got no response. Except for `Unreachable`, the server may have processed the request.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum HttpError {
     /// No connection was made, and nothing was sent.
     #[error("cannot be reached: {0}")]
     Unreachable(Cause),
-    /// The time was up.
+    /// The request timed out.
     #[error("no answer within {}", humantime::format_duration(*.0))]
     Timeout(Duration),
     /// The body of a 2xx response exceeds the limit; the rest was not read.
     #[error("the answer is longer than {0} bytes")]
     TooLong(usize),
-    /// The connection broke, or what came is not HTTP.
+    /// The connection broke, or the response is not HTTP.
     #[error("no answer: {0}")]
     Broken(Cause),
 }
@@ -97,11 +98,11 @@ pub(crate) struct Cause {
 }
 
 impl Client {
-    /// A client for `url`. It trusts the certificates that `ca_file` (PEM) holds, or without one the usual authorities.
-    /// Nothing is connected yet.
+    /// Creates a client for `url` without connecting. It trusts the certificates in `ca_file` (PEM), or the default
+    /// authorities if there is no file.
     ///
     /// # Errors
-    /// A sentence that says why nobody could be trusted. Never for plain HTTP.
+    /// The reason why no trusted certificates could be loaded. Plain HTTP never fails.
     pub(crate) fn new(url: &Url, ca_file: Option<&Path>, limits: Limits) -> Result<Client, String> {
         Ok(Client::over(Connector::new(url, ca_file, None)?, url, limits))
     }
@@ -137,7 +138,7 @@ impl Client {
         Client { limits: Limits { timeout: self.limits.timeout + extra, ..self.limits }, ..self.clone() }
     }
 
-    /// Gets what the URL holds.
+    /// Sends a GET request.
     ///
     /// # Errors
     /// See [`HttpError`].
@@ -161,7 +162,7 @@ impl Client {
         .await
     }
 
-    /// Sends JSON to the URL.
+    /// Sends a POST request with a JSON body.
     ///
     /// # Errors
     /// See [`HttpError`].
@@ -171,14 +172,14 @@ impl Client {
         self.ask(Method::POST, headers, json).await
     }
 
-    /// Cancel safe: a request that is given up closes its connection.
+    /// Sends a request within the limits. Cancel safe: a cancelled request closes its connection.
     async fn ask(&self, method: Method, headers: HeaderMap, body: Bytes) -> Result<Answer, HttpError> {
         self.within_limits(async { self.collect(self.send(method, headers, body).await?).await }).await
     }
 
     async fn within_limits<T>(&self, exchange: impl Future<Output = Result<T, HttpError>>) -> Result<T, HttpError> {
         let answered = timeout(self.limits.timeout, async {
-            // It is never closed.
+            // The semaphore is never closed.
             let _turn = self.turns.acquire().await;
             exchange.await
         });

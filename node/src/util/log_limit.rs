@@ -31,7 +31,7 @@ impl LogLimit {
     }
 }
 
-/// As `tracing::warn!`, but at most once a second for each place in the source.
+/// Like `tracing::warn!`, but logs at most once a second per call site.
 macro_rules! warn_limited {
     ($($line:tt)+) => {{
         static LIMIT: $crate::util::log_limit::LogLimit = $crate::util::log_limit::LogLimit::new();

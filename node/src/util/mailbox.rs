@@ -1,10 +1,11 @@
-//! Queues between threads: batches of messages, counted in bytes, one wake-up per batch.
+//! Queues between threads. Messages are sent in batches and counted in bytes, with one wake-up per batch.
 //!
-//! Invariants: a sender never blocks; order of one sender is kept; `bytes` is what waits, since both change under one lock.
+//! Invariants: a sender never blocks, and each sender's order is preserved. `bytes` matches the queue, because both
+//! change under one lock.
 //!
-//! Full-policy: the bound is applied where work enters the node, not between its threads. Frames and answers that follow
-//! from admitted work are always taken, since refusing one would break the order of a room; whoever admits new work
-//! (a socket's event, a peer's lane) asks `is_full` or awaits `ready` first.
+//! Backpressure applies where work enters the node, not between its threads. Frames and replies that result from
+//! admitted work are always queued, because refusing one would break a room's order. Code that admits new work (a
+//! socket's event, a peer's lane) first checks `is_full` or awaits `ready`.
 
 use std::{
     collections::VecDeque,
@@ -16,12 +17,12 @@ use std::{
 
 use tokio::sync::Notify;
 
-/// Bytes that may wait for one thread before new work is refused.
+/// Bytes that may be queued for one thread before new work is refused.
 pub(crate) const MAILBOX_BYTES_MAX: usize = 32 * 1024 * 1024;
 
-/// What a message weighs in a mailbox.
+/// The size of a message, for a mailbox's byte count.
 pub(crate) trait Weigh {
-    /// Bytes, payloads included.
+    /// The size in bytes, including payloads.
     fn weight(&self) -> usize;
 }
 
@@ -70,7 +71,7 @@ impl<T: Weigh> Sender<T> {
                 added += message.weight();
                 queue.push_back(message);
             }
-            // Inside the lock: `take` must not subtract what was not added yet.
+            // Update the count inside the lock, so that `take` cannot reset it before these bytes are added.
             self.0.bytes.fetch_add(added, Ordering::Relaxed);
         }
         self.0.filled.notify_one();
@@ -81,12 +82,12 @@ impl<T: Weigh> Sender<T> {
         self.bytes() > MAILBOX_BYTES_MAX
     }
 
-    /// Bytes that wait.
+    /// The number of queued bytes.
     pub(crate) fn bytes(&self) -> usize {
         self.0.bytes.load(Ordering::Relaxed)
     }
 
-    /// Waits until new work may be added. Cancel safe: nothing is taken.
+    /// Waits until the mailbox is not full. Cancel safe.
     pub(crate) async fn ready(&self) {
         loop {
             let emptied = self.0.emptied.notified();
@@ -99,7 +100,7 @@ impl<T: Weigh> Sender<T> {
 }
 
 impl<T: Weigh> Receiver<T> {
-    /// Takes everything that waits; pending while there is nothing. Cancel safe: messages are taken only when it returns.
+    /// Waits for messages and takes all of them. Cancel safe: messages are removed only when it returns.
     pub(crate) async fn recv(&mut self) -> VecDeque<T> {
         loop {
             let batch = self.take();
@@ -110,7 +111,7 @@ impl<T: Weigh> Receiver<T> {
         }
     }
 
-    /// Takes what waits now.
+    /// Takes all queued messages without waiting.
     pub(crate) fn take(&mut self) -> VecDeque<T> {
         let batch = {
             let mut queue = self.0.queue.lock().unwrap_or_else(PoisonError::into_inner);

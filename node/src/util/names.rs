@@ -1,6 +1,6 @@
-//! What rooms and events may be called (`interface.md` 1.1).
+//! Validation of room and event names.
 //!
-//! Invariant: a name that passed has no control characters, so it can stand in a room's key, a log line and a metric's help.
+//! Invariant: a valid name has no control characters, so it is safe in a room key, a log line and a metric's help.
 
 use std::borrow::Cow;
 
@@ -19,7 +19,7 @@ pub(crate) struct Names {
     builtin_prefix: String,
 }
 
-/// What is wrong with a name, for whoever said it.
+/// The error message for an invalid name, returned to its sender.
 pub(crate) type Wrong = Cow<'static, str>;
 
 impl Names {
@@ -27,24 +27,24 @@ impl Names {
         Names { bytes_max, builtin_prefix: builtin_prefix.to_owned() }
     }
 
-    /// What the names of built-in events start with.
+    /// The prefix of built-in event names.
     pub(crate) fn builtin_prefix(&self) -> &str {
         &self.builtin_prefix
     }
 
-    /// What a notice of the node is called.
+    /// The full event name of a built-in notice.
     pub(crate) fn notice(&self, name: &str) -> String {
         debug_assert!(BUILTIN_EVENTS.contains(&name), "clients could forge the notice {name:?}: reserve it");
         format!("{}{name}", self.builtin_prefix)
     }
 
-    /// Whether a room may be called this.
+    /// Validates a room name.
     pub(crate) fn room(&self, name: &str) -> Result<(), Wrong> {
         self.check("room", name)
     }
 
-    /// Whether an event of this name may be published. Only the names that the node or Socket.IO use are reserved, so
-    /// that a notice cannot be forged and an application can still send `auth:logout` or `room:updated`.
+    /// Validates the name of an event to publish. Only the names that the node or Socket.IO use are reserved, so that a
+    /// notice cannot be forged and an application can still send `auth:logout` or `room:updated`.
     pub(crate) fn event(&self, name: &str) -> Result<(), Wrong> {
         self.check("event", name)?;
         let builtin = name.strip_prefix(&self.builtin_prefix).is_some_and(|rest| BUILTIN_EVENTS.contains(&rest));
@@ -54,7 +54,7 @@ impl Names {
         Ok(())
     }
 
-    /// Whether a name is one at all; `field` says what it is of.
+    /// Checks the length and characters of a name. `field` labels it in the error message.
     pub(crate) fn check(&self, field: &str, name: &str) -> Result<(), Wrong> {
         let max = self.bytes_max;
         if name.is_empty() || name.len() > max || name.chars().any(char::is_control) {

@@ -1,23 +1,25 @@
-//! How many connections may be told to leave by now, so that they come back elsewhere at a pace (`operators.md` 1.2).
+//! Paces disconnects, so that clients reconnect to other nodes at a steady rate.
 //!
-//! Invariants: evenly over the window, and never a crowd: whoever looks late catches up by a quarter more than the pace, so
-//! that no second gets more than half as much again; what could not be closed is owed.
+//! Invariants:
+//! - Disconnects are spread evenly over the window.
+//! - After a late poll the pace rises by 25 % to catch up, so no second exceeds the planned rate by more than 50 %.
+//! - Disconnects that could not be carried out stay due.
 
 use std::time::{Duration, Instant};
 
-/// How much faster than planned it goes after a late look.
+/// The rate multiplier while catching up after a late poll.
 const CATCH_UP: f64 = 1.25;
-/// A look that is later than this counts as this late.
+/// The longest interval between polls that adds to the burst allowance.
 const LATE: Duration = Duration::from_millis(100);
 
-/// See the module.
+/// Computes how many disconnects are due at each poll.
 #[derive(Debug)]
 pub(crate) struct Pace {
-    /// Connections a second.
+    /// Connections per second.
     rate: f64,
-    /// What the plan allows and was not given out.
+    /// Disconnects that are scheduled but not yet handed out.
     owed: f64,
-    /// What may be given out at once.
+    /// Disconnects that may be handed out at once.
     burst: f64,
     looked: Instant,
 }
@@ -30,12 +32,12 @@ impl Pace {
         Pace { rate, owed: 0.0, burst: 0.0, looked: now }
     }
 
-    /// Connections a second that are planned.
+    /// The planned rate, in connections per second.
     pub(crate) fn rate(&self) -> f64 {
         self.rate
     }
 
-    /// How many are due. What is not used has to be given back.
+    /// Takes the number of disconnects that are due. Return unused ones with `give_back`.
     pub(crate) fn due(&mut self, now: Instant) -> usize {
         if self.rate.is_infinite() {
             return usize::MAX;
@@ -49,13 +51,13 @@ impl Pace {
         let given = self.owed.min(self.burst).max(0.0).floor();
         self.owed -= given;
         self.burst -= given;
-        // Small, positive and whole.
+        // The value is a small non-negative integer, so the cast is exact.
         #[expect(clippy::cast_possible_truncation, clippy::cast_sign_loss, reason = "see above")]
         let given = given as usize;
         given
     }
 
-    /// So many of those that were due could not be told to leave.
+    /// Returns disconnects that were due but could not be carried out.
     pub(crate) fn give_back(&mut self, unused: usize) {
         if self.rate.is_finite() {
             self.owed += count(unused);
@@ -63,7 +65,7 @@ impl Pace {
     }
 }
 
-/// As a number to reckon with: no node has more connections than fit.
+/// Converts a connection count to `f64`. No node has enough connections to lose precision.
 pub(crate) fn count(number: usize) -> f64 {
     #[expect(clippy::cast_precision_loss, reason = "see above")]
     let number = number as f64;
@@ -75,7 +77,7 @@ mod tests {
     use super::*;
     use crate::util::clock;
 
-    /// Looks after each of these pauses; how much was given out at which time.
+    /// Polls after each pause, and returns the time and result of each poll.
     fn given(pace: &mut Pace, begin: Instant, pauses: impl Iterator<Item = Duration>) -> Vec<(Duration, usize)> {
         let mut now = begin;
         let mut look = |pause| {
@@ -127,7 +129,7 @@ mod tests {
         assert_eq!(pace.due(begin + Duration::from_millis(100)), 1);
         pace.give_back(1);
         assert_eq!(pace.due(begin + Duration::from_millis(200)), 1);
-        assert_eq!(pace.due(begin + Duration::from_millis(300)), 1, "the one that was owed comes behind");
+        assert_eq!(pace.due(begin + Duration::from_millis(300)), 1, "the returned disconnect is due later");
     }
 
     #[test]

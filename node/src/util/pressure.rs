@@ -1,28 +1,28 @@
-//! How short memory is, and what is given up for it, in the order of `reliability.md` 4.4.
+//! Memory pressure levels, and the load that the node sheds at each.
 //!
-//! Invariants: a level is entered at once when its share of the limit is used, and left only when clearly less is, so that
-//! nothing flaps; whatever a level gives up, the ones above it give up too.
+//! Invariants: a level is entered as soon as its threshold is reached, and left only well below it, so that it does not
+//! flap. Each level also sheds everything that the lower levels shed.
 
 use std::sync::atomic::{AtomicU8, Ordering};
 
-/// Memory, in percent of the limit, below a level's own at which it is left again.
+/// How far memory use must fall below a level's threshold to leave the level, in percent of the limit.
 const HYSTERESIS: u64 = 5;
 
-/// What is given up.
+/// A memory pressure level, named after the load that it sheds.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Level {
-    /// Nothing.
+    /// No load is shed.
     #[default]
     Calm,
-    /// Newcomers.
+    /// New connections are refused.
     Newcomers,
-    /// Polling sessions, idle longest first.
+    /// Polling sessions are closed, longest idle first.
     Polling,
-    /// Clients that do not read what they are given.
+    /// Slow consumers are disconnected.
     Laggards,
-    /// Messages that nobody is promised.
+    /// Volatile messages are dropped.
     Volatile,
-    /// All messages of clients. What other nodes replicate is never refused.
+    /// All client publishes are refused. Replication from other nodes is never refused.
     Publishes,
 }
 
@@ -30,7 +30,7 @@ impl Level {
     const ALL: [Level; 6] =
         [Level::Calm, Level::Newcomers, Level::Polling, Level::Laggards, Level::Volatile, Level::Publishes];
 
-    /// Percent of the limit from which on it holds.
+    /// The threshold of this level, in percent of the memory limit.
     fn begins_at(self) -> u64 {
         match self {
             Level::Calm => 0,
@@ -43,23 +43,23 @@ impl Level {
     }
 }
 
-/// The level as it was last said, for every thread to see.
+/// The current memory pressure level, shared by all threads.
 #[derive(Debug, Default)]
 pub(crate) struct Pressure(AtomicU8);
 
 impl Pressure {
-    /// What is given up now.
+    /// The current level.
     pub(crate) fn level(&self) -> Level {
         Level::ALL.get(usize::from(self.0.load(Ordering::Relaxed))).copied().unwrap_or_default()
     }
 
-    /// Says it to every thread.
+    /// Publishes a new level to all threads.
     pub(crate) fn set(&self, level: Level) {
         self.0.store(level as u8, Ordering::Relaxed);
     }
 }
 
-/// The level that `used` of `limit` bytes ask for, after `before`.
+/// The level for `used` of `limit` bytes, given the previous level `before`.
 pub(crate) fn level(before: Level, used: u64, limit: u64) -> Level {
     let reached = |percent: u64| u128::from(used) * 100 >= u128::from(limit) * u128::from(percent);
     let holds = |level: &Level| {

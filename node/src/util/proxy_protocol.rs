@@ -1,8 +1,8 @@
-//! The PROXY protocol, versions 1 and 2: in front of everything else, TLS included, a balancer that only passes bytes on says
-//! whom a connection is from.
+//! The PROXY protocol, versions 1 and 2. A layer 4 load balancer sends the client's address before any other bytes,
+//! including the TLS handshake.
 //!
-//! Invariants: a header counts only from `server.trusted_proxies`, which must send one; it is bounded in bytes and time; not
-//! a byte behind it is taken.
+//! Invariants: a header is accepted only from `server.trusted_proxies`, which must send one. Reading it is bounded in
+//! bytes and time, and consumes no byte after the header.
 
 use std::{io, net::IpAddr, time::Duration};
 
@@ -13,27 +13,27 @@ use tokio::{
     time::{sleep, timeout},
 };
 
-/// Longest header that is read: the addresses, and what balancers say besides.
+/// Maximum header size, including the addresses and any extensions.
 const HEADER_BYTES_MAX: usize = 1_024;
-/// What a header begins with, and no request and no TLS handshake does.
+/// The signatures of both header versions. No HTTP request or TLS handshake starts with them.
 const BEGINNINGS: [&[u8]; 2] = [b"PROXY ", b"\r\n\r\n\0\r\nQUIT\n"];
-/// Until it is looked again whether the rest of a header has come. Senders write it at once.
+/// Delay before peeking again at an incomplete header. This is rare, because senders write the header at once.
 const LOOK_AGAIN: Duration = Duration::from_millis(10);
 
-/// Why a connection is not served.
+/// Why a connection is refused.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum Refused {
-    /// Not one of those who may say this.
+    /// An untrusted address sent a header.
     #[error("a PROXY protocol header from an address that is not in server.trusted_proxies")]
     Stranger,
-    /// It had to say it and did not, or something else.
+    /// A trusted proxy sent no header, or an invalid one.
     #[error("server.proxy_protocol is on: connections from this address must begin with a PROXY protocol header")]
     Malformed,
-    /// It said nothing, or not all of it, in time.
-    #[error("nothing, or only a part of a PROXY protocol header, came in time")]
+    /// The peer sent nothing, or an incomplete header, before the timeout.
+    #[error("timed out waiting for the first bytes or the rest of a PROXY protocol header")]
     Silent,
-    /// It left without a word.
-    #[error("the connection is over")]
+    /// The peer closed the connection.
+    #[error("the peer closed the connection")]
     Gone,
 }
 
@@ -43,10 +43,10 @@ impl From<io::Error> for Refused {
     }
 }
 
-/// Whom a connection is from that came from `peer`.
+/// Returns the client's address: from the header if `peer` is trusted, otherwise `peer` itself.
 ///
 /// # Errors
-/// It is to be closed; nothing was read of it.
+/// The connection must be closed. None of its bytes were consumed.
 pub(crate) async fn hear(
     tcp: &mut TcpStream,
     peer: IpAddr,
@@ -57,11 +57,11 @@ pub(crate) async fn hear(
     timeout(patience, heard).await.unwrap_or(Err(Refused::Silent))
 }
 
-/// Takes the header away where some say one and others do not: balancers look in on the admin port as they begin every
-/// connection.
+/// Consumes an optional header from a trusted peer. Load balancers also send one with their health checks on the admin
+/// port.
 ///
 /// # Errors
-/// As `hear`.
+/// As `read_client_address`.
 pub(crate) async fn pass(tcp: &mut TcpStream, peer: IpAddr, trusted: bool, patience: Duration) -> Result<(), Refused> {
     let passed = async {
         match judge(tcp).await {
@@ -72,7 +72,7 @@ pub(crate) async fn pass(tcp: &mut TcpStream, peer: IpAddr, trusted: bool, patie
     timeout(patience, passed).await.unwrap_or(Err(Refused::Silent))
 }
 
-/// Lets a stranger pass who speaks for himself.
+/// Fails if the connection starts with a PROXY protocol signature.
 async fn judge(tcp: &TcpStream) -> Result<(), Refused> {
     let mut first = [0; 12];
     match tcp.peek(&mut first).await? {
@@ -88,7 +88,7 @@ async fn read(tcp: &mut TcpStream, peer: IpAddr) -> Result<IpAddr, Refused> {
     loop {
         let seen = tcp.peek(&mut header).await?;
         let (source, length) = match ProxyHeader::parse(&header[..seen], config) {
-            // Without an address the balancer speaks for itself: it looks whether we are there.
+            // A header without an address is the load balancer's own health check.
             Ok((said, length)) => (said.proxied_address().map_or(peer, |said| said.source.ip()), length),
             Err(Error::BufferTooShort) if seen == 0 => return Err(Refused::Gone),
             Err(Error::BufferTooShort) if seen < HEADER_BYTES_MAX => {
@@ -113,7 +113,7 @@ mod tests {
     const V1: &[u8] = b"PROXY TCP4 192.0.2.7 10.0.0.9 4711 3000\r\n";
     const V2: &[u8] = b"\r\n\r\n\0\r\nQUIT\n\x21\x11\0\x0f\xc0\0\x02\x07\x0a\0\0\x09\x12\x67\x0b\xb8\x04\0\0";
 
-    /// What is heard of these bytes, and what is left of them. They come in two pieces.
+    /// Sends the bytes in two parts, and returns the result and the unconsumed bytes.
     async fn said(trusted: bool, bytes: &[u8], cut: usize) -> (Result<IpAddr, Refused>, Vec<u8>) {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let mut client = TcpStream::connect(listener.local_addr().unwrap()).await.unwrap();

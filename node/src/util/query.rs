@@ -1,24 +1,24 @@
-//! The query parameters of an Engine.IO request that mean something here; all others are the application's.
+//! Parses the Engine.IO query parameters of a request. All other parameters belong to the application.
 //!
-//! Invariant: the first occurrence of a name counts; our values are plain ASCII, so nothing is decoded.
+//! The first occurrence of a name counts. Engine.IO values are plain ASCII, so nothing is percent-decoded.
 
 use protocol::engine::Revision;
 
 /// Query parameters that Engine.IO clients add by themselves.
 pub(crate) const ENGINE_PARAMETERS: [&str; 6] = ["EIO", "transport", "sid", "t", "b64", "j"];
 
-/// See the module.
+/// The Engine.IO parameters of a query string.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(crate) struct Query<'a> {
     pub(crate) transport: Option<&'a str>,
     pub(crate) sid: Option<&'a str>,
     pub(crate) eio: Option<&'a str>,
-    /// The number of its callback, if the client polls by script tags.
+    /// The JSONP callback index (`j`), if the client uses JSONP polling.
     pub(crate) callback: Option<&'a str>,
 }
 
 impl<'a> Query<'a> {
-    /// The revision of Engine.IO that is asked for, if it is one.
+    /// The requested Engine.IO revision, or `None` if it is unknown.
     pub(crate) fn revision(&self) -> Option<Revision> {
         Revision::named(self.eio)
     }

@@ -1,21 +1,21 @@
-//! A rate with a burst, as one instant (the generic cell rate algorithm of ITU-T I.371): a bucket is the time at which it
-//! will be full again.
+//! Rate limiting with the generic cell rate algorithm (ITU-T I.371). A token bucket is stored as the instant at which
+//! it is full again.
 //!
-//! Invariants: over any stretch of time `t` a bucket gives at most `burst + t / unit`; a refused amount costs nothing.
+//! Invariants: in any period `t`, a bucket grants at most `burst + t / unit` units. A refused request consumes nothing.
 
 use std::time::{Duration, Instant};
 
-/// How much, how fast.
+/// A sustained rate and a burst size.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Rate {
-    /// Time that one of them takes to come back.
+    /// Time to replenish one unit.
     unit: Duration,
-    /// Time that a whole burst takes to come back.
+    /// Time to replenish a whole burst.
     burst: Duration,
 }
 
 impl Rate {
-    /// So many a second, and so many at once; `None`, which is no limit, for none a second.
+    /// A rate of `count` units per second with the given burst. Returns `None`, meaning no limit, if `count` is 0.
     pub(crate) fn per_second(count: u64, burst: u64) -> Option<Rate> {
         let nanos = 1_000_000_000_u64.checked_div(count)?;
         let burst = Duration::from_nanos(nanos.saturating_mul(burst));
@@ -28,21 +28,21 @@ impl Rate {
         Duration::from_nanos(unit.saturating_mul(count))
     }
 
-    /// So many a minute, all of them at once if need be; `None` for none.
+    /// A rate of `count` units per minute, all of which may be used at once. Returns `None` if `count` is 0.
     pub(crate) fn per_minute(count: u64) -> Option<Rate> {
         let nanos = 60_000_000_000_u64.checked_div(count)?;
         Some(Rate { unit: Duration::from_nanos(nanos), burst: Duration::from_nanos(nanos.saturating_mul(count)) })
     }
 }
 
-/// What is left of a rate; full at first.
+/// A token bucket, initially full.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Bucket {
     full_at: Option<Instant>,
 }
 
 impl Bucket {
-    /// Takes so many, if there are so many.
+    /// Takes `count` units if they are available, and returns whether it did.
     pub(crate) fn take(&mut self, rate: Rate, count: u64, now: Instant) -> bool {
         let cost = rate.cost(count);
         let Some(full_at) = self.full_at.map_or(now, |at| at.max(now)).checked_add(cost) else { return false };
@@ -64,7 +64,7 @@ impl Bucket {
         self.full_at = self.full_at.map_or(now, |at| at.max(now)).checked_add(rate.cost(count));
     }
 
-    /// Whether it remembers nothing.
+    /// Whether the bucket is full, and so equivalent to a new one.
     pub(crate) fn is_full(&self, now: Instant) -> bool {
         self.full_at.is_none_or(|at| at <= now)
     }

@@ -1,7 +1,7 @@
-//! The secrets that ids of sessions and sockets are signed with; they follow the cluster keys.
+//! The keys that sign session and socket ids. They are derived from the cluster keys.
 //!
-//! Invariants: an id this node made is recognised by it for as long as it lives (up to [`KEPT`] changes of the key); new ids
-//! are signed with the oldest key the cluster accepts, which every node has, whatever it was told already.
+//! Invariants: a node recognizes the ids that it issued, for up to [`KEPT`] key rotations. New ids are signed with the
+//! oldest accepted cluster key, which every node has at every step of a rotation.
 
 use std::sync::Arc;
 
@@ -9,17 +9,17 @@ use arc_swap::ArcSwap;
 use mesh::{ClusterKey, ClusterKeys};
 use protocol::sid::SidKey;
 
-/// Keys that are remembered, the one in use included.
+/// Number of keys retained, including the signing key.
 const KEPT: usize = 8;
 
-/// See the module.
+/// The signing key and the other accepted keys, replaced atomically on rotation.
 #[derive(Debug)]
 pub(crate) struct SidKeys(ArcSwap<Ring>);
 
 #[derive(Debug)]
 struct Ring {
     signing: Arc<SidKey>,
-    /// Recognised too.
+    /// Keys that are accepted but not used for signing.
     others: Vec<Arc<SidKey>>,
 }
 
@@ -29,24 +29,24 @@ impl SidKeys {
         SidKeys(ArcSwap::from_pointee(Ring { signing: Arc::new(SidKey::new(secret)), others: Vec::new() }))
     }
 
-    /// Those of a cluster.
+    /// Derives the keys from the cluster keys.
     pub(crate) fn new(keys: &ClusterKeys) -> SidKeys {
         SidKeys(ArcSwap::from_pointee(Ring::new(keys, &[])))
     }
 
-    /// The cluster keys are these now.
+    /// Switches to new cluster keys, and keeps accepting recent ones.
     pub(crate) fn rotate(&self, keys: &ClusterKeys) {
         let Ring { signing, others } = &**self.0.load();
         let known: Vec<_> = std::iter::once(signing).chain(others).cloned().collect();
         self.0.store(Arc::new(Ring::new(keys, &known)));
     }
 
-    /// What to sign a new id with.
+    /// The key that signs new ids.
     pub(crate) fn signing(&self) -> Arc<SidKey> {
         self.0.load().signing.clone()
     }
 
-    /// What a key makes of an id, of the first key that recognises it.
+    /// Calls `recognise` with each key, and returns the first result that is `Some`.
     pub(crate) fn find<T>(&self, mut recognise: impl FnMut(&SidKey) -> Option<T>) -> Option<T> {
         let ring = self.0.load();
         recognise(&ring.signing).or_else(|| ring.others.iter().find_map(|key| recognise(key)))

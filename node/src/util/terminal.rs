@@ -21,7 +21,7 @@ pub(crate) fn printable(text: impl Display) -> String {
     escaped
 }
 
-/// As [`printable`], for JSON text. The result is JSON with the same value.
+/// Like [`printable`], for JSON text. The result is JSON with the same value.
 pub(crate) fn printable_json(json: impl Display) -> String {
     // These three can only occur between tokens, where an escape would be invalid.
     printable(json.to_string().replace(['\t', '\r', '\n'], " "))

@@ -14,13 +14,13 @@ use crate::util::{
     key_file::{contains, is_der, read_pem},
 };
 
-/// A certificate chain and its key, proven to belong together.
+/// A certificate chain and its private key, verified to match.
 #[derive(Debug)]
 pub(crate) struct Pair {
     pub(crate) key: Arc<CertifiedKey>,
-    /// When the certificate ends, in seconds since 1970.
+    /// The certificate's expiry time, in Unix seconds.
     pub(crate) expires: i64,
-    /// What the files held, as digests: to notice a change, no more.
+    /// Digests of the two files, used only to detect changes.
     content: (u128, u128),
 }
 
@@ -28,7 +28,7 @@ impl Pair {
     /// Reads a chain and a key from two PEM files.
     ///
     /// # Errors
-    /// A sentence that says which file cannot serve, and why. Nothing was changed.
+    /// A message that names the unusable file and the reason.
     pub(crate) fn read(cert: &Path, key: &Path) -> Result<Pair, String> {
         Pair::new(&read_pem(cert)?, &read_pem(key)?, cert, key)
     }

@@ -1,28 +1,28 @@
-//! Where another program listens, as `http://…` or `https://…`.
+//! The `http://` or `https://` URL of an external service.
 //!
-//! Invariant: it names a host and holds no password, since what is configured is shown.
+//! Invariant: a URL has a host and no password, because configuration values are printed.
 
 use std::{borrow::Cow, str::FromStr};
 
 use http::Uri;
 
-/// See the module.
+/// A validated HTTP or HTTPS URL without credentials.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Url(Uri);
 
 impl Url {
-    /// As it was written.
+    /// The URL as configured.
     pub fn uri(&self) -> &Uri {
         &self.0
     }
 
-    /// Whether what is sent there is encrypted.
+    /// Whether the URL uses HTTPS.
     pub fn is_secure(&self) -> bool {
         self.0.scheme_str() == Some("https")
     }
 }
 
-/// A text as it may be shown: whoever writes a password into a URL must not read it in a log.
+/// Redacts the credentials and the query of a URL, so that it can appear in a message.
 pub(crate) fn without_password(text: &str) -> Cow<'_, str> {
     let Some((scheme, rest)) = text.split_once("://") else { return Cow::Borrowed(text) };
     let (user, rest) = rest.rsplit_once('@').map_or(("", rest), |(_, rest)| ("…@", rest));

@@ -1,6 +1,6 @@
-//! Two well-behaved clients in one room, for as long as everybody else misbehaves.
+//! A canary: two well-behaved clients in one room, which run while the bad input is sent.
 //!
-//! Invariant: 20 messages a second; each is acked, each arrives once, in order.
+//! One client publishes 20 messages a second. Each message must be acknowledged and must arrive once, in order.
 
 use std::{
     net::SocketAddr,
@@ -42,7 +42,7 @@ impl Canary {
         Canary { stop, publisher, listener }
     }
 
-    /// Ends it and says what went wrong, if anything did.
+    /// Stops both clients and returns the first failure, if any.
     pub(crate) fn stop(self) -> Outcome {
         self.stop.store(true, SeqCst);
         self.publisher.join().map_err(|_| "the publisher panicked".to_owned())??;
@@ -50,7 +50,7 @@ impl Canary {
     }
 }
 
-/// Publishes until it is told to stop; the last message says so to the listener.
+/// Publishes until `stop` is set. Before the last message it stores the total in `sent` for the listener.
 fn publish(mut socket: WebSocket, stop: &AtomicBool, sent: &AtomicU64) -> Outcome {
     let mut n = 0;
     loop {
@@ -83,7 +83,7 @@ fn listen(mut socket: WebSocket, sent: &AtomicU64) -> Outcome {
     Ok(())
 }
 
-/// An ack of the built-in events that says yes (interface.md 1.1).
+/// Whether `packet` is a successful ack of a built-in event with this id.
 pub(crate) fn is_ok(packet: &str, id: u64) -> bool {
     packet.starts_with(&format!("43{id}[")) && packet.contains(r#""ok":true"#)
 }

@@ -1,10 +1,11 @@
-//! Configurations that are wrong or unsafe: exit code 78, one line on standard error for each mistake, nothing started.
+//! Invalid or unsafe configurations. Each must exit with code 78, print one line per error to standard error, and start
+//! nothing.
 
 use std::fs;
 
 use crate::node::program;
 
-/// A file, flags, a variable, and what the lines must say.
+/// A bad configuration (file, flags or environment variable), and the fragments expected in each error line.
 pub(crate) struct Mistake {
     file: &'static str,
     flags: &'static [&'static str],
@@ -25,7 +26,8 @@ impl Mistake {
         Mistake { file: "", flags: &[], variable: Some((name, value)), lines }
     }
 
-    /// Runs `starling` with it; a file that is not about namespaces is given the least that a file needs.
+    /// Runs `starling` with this configuration and checks the result. A file gets the minimal namespace section
+    /// appended.
     pub(crate) fn try_out(&self) -> Result<(), String> {
         let dir = tempfile::tempdir().unwrap();
         let mut command = program();

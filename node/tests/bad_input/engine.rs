@@ -1,4 +1,5 @@
-//! Engine.IO sessions by long-polling: bad bodies, doubled requests, requests that break off (protocol.md 4 to 6).
+//! Bad input on Engine.IO polling sessions: invalid bodies, overlapping requests, aborted requests and invalid
+//! upgrades.
 
 use crate::{
     http::{BAD_REQUEST, UNKNOWN_SID, Want, compare},
@@ -8,7 +9,7 @@ use crate::{
 
 const MAX_PAYLOAD: usize = 1_000_000;
 const PACKETS_MAX: usize = 4_096;
-/// What nobody can see happen is given some time, and tried again if it took longer.
+/// The wait for an event that the client cannot observe. The case is retried if the event took longer.
 const SOON: std::time::Duration = std::time::Duration::from_millis(200);
 const TRIES: usize = 3;
 
@@ -16,7 +17,7 @@ pub(crate) fn rows() -> Vec<Row> {
     [bodies(), too_large(), doubled(), upgrades()].concat()
 }
 
-/// A body that Engine.IO cannot understand. The answer to the POST is free (200 or 400); the session must be gone.
+/// A case with a body that Engine.IO cannot decode. The POST may get 200 or 400, and the session must be closed.
 fn body(name: &str, body: impl Into<Vec<u8>>) -> Row {
     let body = body.into();
     Row::new(&format!("polling: {name}"), move |node| {
@@ -26,7 +27,8 @@ fn body(name: &str, body: impl Into<Vec<u8>>) -> Row {
     })
 }
 
-/// A body whose meaning is wrong: the server closes the session, and may say so to one more poll (protocol.md 6).
+/// A case with a body that violates the protocol. The server closes the session, and may send a close packet to one
+/// more poll.
 fn wrong(name: &str, body: impl Into<Vec<u8>>) -> Row {
     let body = body.into();
     Row::new(&format!("polling: {name}"), move |node| {
@@ -47,13 +49,13 @@ fn bodies() -> Vec<Row> {
         body("an unknown packet type", "9"),
         body("a word", "hello"),
         body("nothing between two packets", "4a\u{1e}\u{1e}4b"),
-        body("nothing behind the last separator", "4a\u{1e}"),
-        body("base64 that is none", "b!!!!"),
+        body("nothing after the last separator", "4a\u{1e}"),
+        body("invalid base64", "b!!!!"),
         body("base64 cut short", "bAAAAA"),
         wrong("no UTF-8", vec![b'4', 0xff, 0xfe]),
         wrong("a ping from a client", "2"),
         wrong("a Socket.IO packet of an unknown type", "49"),
-        wrong("an event in a namespace nobody joined", r#"42["x"]"#),
+        wrong("an event in a namespace that was not joined", r#"42["x"]"#),
         body("more packets than a payload may have", ["3"; PACKETS_MAX + 1].join("\u{1e}")),
         Row::new("polling: a body of octets", |node| {
             let query = polling(node.clients);
@@ -108,7 +110,8 @@ fn doubled() -> Vec<Row> {
     vec![
         Row::new("polling: a second GET while one is open", |node| {
             let query = polling(node.clients);
-            // Two connections have no order: whichever is heard second is refused, and the other one told the end.
+            // Two connections are not ordered. The poll that arrives second is refused, and the other receives the
+            // close packet.
             let mut both = [Connection::open(node.clients), Connection::open(node.clients)];
             both.iter_mut().for_each(|connection| connection.send(&get(&query)));
             let [first, second] = both.map(|mut connection| connection.answer());
@@ -123,28 +126,28 @@ fn doubled() -> Vec<Row> {
             let query = polling(node.clients);
             let mut first = Connection::open(node.clients);
             let head = format!("POST /socket.io/?{query} HTTP/1.1\r\nHost: t\r\nContent-Length: 100\r\n");
-            // Once the node asks for its body it is open.
+            // The POST is in progress once the node replies with `100 Continue`.
             first.send(format!("{head}Expect: 100-continue\r\n\r\n").as_bytes());
             compare(Want::Empty(100), first.answer().as_ref())?;
             compare(Want::Empty(400), exchange(node.clients, &post(&query, b"3")).as_ref())?;
             compare(UNKNOWN_SID, exchange(node.clients, &get(&query)).as_ref())
         }),
-        Row::new("polling: a poll that is broken off ends the session", |node| {
+        Row::new("polling: an aborted poll ends the session", |node| {
             for _ in 0..TRIES {
                 let query = polling(node.clients);
                 let mut poll = Connection::open(node.clients);
                 poll.send(&get(&query));
                 std::thread::sleep(SOON);
                 drop(poll);
-                // Until the node has heard of the end, a poll may still find the session, as the second one.
+                // Until the node notices the abort, a new poll may be refused as an overlapping one.
                 let mut polls = (0..TRIES).filter_map(|_| exchange(node.clients, &get(&query)));
                 let last = polls.find(|answer| compare(Want::Empty(400), Some(answer)).is_err());
-                // A heartbeat: what was broken off was not heard yet, and the poll behind it is the only one.
+                // A ping means that the aborted poll never reached the session, so try again.
                 if last.as_ref().is_none_or(|answer| answer.body != "2") {
                     return compare(UNKNOWN_SID, last.as_ref());
                 }
             }
-            unexpected("a session that is over", "one that is not, each time")
+            unexpected("a closed session", "an open session in every attempt")
         }),
         Row::new("polling: requests after the client closed", |node| {
             let query = polling(node.clients);
@@ -155,7 +158,7 @@ fn doubled() -> Vec<Row> {
     ]
 }
 
-/// A poll that is told that its session is over.
+/// Whether the response to a poll is the close packet.
 fn is_end(answer: Option<&Answer>) -> bool {
     answer.is_some_and(|answer| answer.status == 200 && answer.body == "1")
 }

@@ -1,4 +1,4 @@
-//! Malformed HTTP, wrong handshakes, wrong requests for sessions, and the admin port (protocol.md 1 and 5).
+//! Bad HTTP input: malformed requests, invalid handshakes, invalid session requests, and the admin port.
 
 use crate::{
     node::Node,
@@ -6,20 +6,20 @@ use crate::{
     wire::{Answer, Connection, exchange, get, polling, post, upgrade},
 };
 
-/// What must come back.
+/// The expected response.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Want {
     /// A JSON body `{"code":N,"message":"…"}` with this status.
     Error(u16, u8, &'static str),
-    /// What a WebSocket client gets of the same: the bare message, as `text/html`.
+    /// The error format for a WebSocket handshake: status 400 and the bare message, as `text/html`.
     Bare(&'static str),
     /// This status without a body.
     Empty(u16),
     /// This status with this text in the body.
     Text(u16, &'static str),
-    /// One of these, whatever the body.
+    /// One of these statuses, with any body.
     Status(&'static [u16]),
-    /// One of these, or the connection is closed without a word: a peer that speaks no HTTP is owed nothing.
+    /// One of these statuses, or a closed connection without a response, which is acceptable for invalid HTTP.
     Refusal(&'static [u16]),
 }
 
@@ -59,7 +59,7 @@ pub(crate) fn quick() -> Vec<Row> {
     [malformed(), handshakes(), order(), upgrades(), unknown()].concat()
 }
 
-/// One request to the client port.
+/// A case that sends one request to the client port.
 fn request(name: &str, bytes: impl Into<Vec<u8>>, want: Want) -> Row {
     let bytes = bytes.into();
     Row::new(&format!("http: {name}"), move |node| compare(want, exchange(node.clients, &bytes).as_ref()))
@@ -100,7 +100,8 @@ fn malformed() -> Vec<Row> {
             let head = "POST /socket.io/?EIO=4&transport=polling HTTP/1.1\r\nHost: t\r\nContent-Length: 5\r\n";
             connection.send(format!("{head}Transfer-Encoding: chunked\r\n\r\n0\r\n\r\nX{smuggled}").as_bytes());
             compare(Want::Refusal(&[400]), connection.answer().as_ref())?;
-            // Whatever is behind it begins with an X and is no request; a 200 would be the smuggled one.
+            // The remaining bytes start with `X` and are not a valid request. A 200 would be the response to the
+            // smuggled request.
             compare(Want::Refusal(&[400, 404, 405]), connection.answer().as_ref())
         }),
     ]
@@ -136,13 +137,14 @@ fn handshakes() -> Vec<Row> {
     ]
 }
 
-/// A request of a page.
+/// Adds an `Origin` header to a request.
 fn from(origin: &str, request: &[u8]) -> Vec<u8> {
     let (line, rest) = request.split_at(request.windows(2).position(|two| two == b"\r\n").unwrap());
     [line, b"\r\nOrigin: ", origin.as_bytes(), rest].concat()
 }
 
-/// With two things wrong the first in the reference's order is told: transport, origin, session, method, version.
+/// A request with two errors gets the first in the reference server's order: transport, origin, session, method,
+/// version.
 fn order() -> Vec<Row> {
     let evil = |request: Vec<u8>| from("https://evil.example", &request);
     vec![
@@ -171,7 +173,7 @@ fn upgrades() -> Vec<Row> {
             upgrade(&format!("{open}&sid=nobody"), &[]),
             Want::Bare("Session ID unknown"),
         ),
-        // The reference writes this one into the socket after a 101.
+        // The reference server writes this error to the socket after a 101.
         request("an upgrade with version 3", upgrade("EIO=3&transport=websocket", &[]), bad_version),
         request("an upgrade without a version", upgrade("transport=websocket", &[]), bad_version),
         request("an upgrade without a key", upgrade(open, &["Sec-WebSocket-Key"]), Want::Status(&[400])),
@@ -183,7 +185,8 @@ fn upgrades() -> Vec<Row> {
         request("an upgrade without Connection: Upgrade", upgrade(open, &["Connection"]), BAD_REQUEST),
         request("an upgrade to something else", upgrade(open, &["Upgrade"]), BAD_REQUEST),
         Row::new("http: a WebSocket for transport=polling", |node| {
-            // The reference completes the handshake and closes; a refusal before it tells the client more, sooner.
+            // The reference server completes the handshake and then closes. Refusing the handshake gives the client a
+            // clearer error.
             let mut connection = Connection::open(node.clients);
             connection.send(&upgrade("EIO=4&transport=polling", &[]));
             compare(Want::Status(&[101, 400]), connection.answer().as_ref())

@@ -1,5 +1,5 @@
-//! What was published against this program's neighbours, tried here: each row names the advisory whose rule it checks
-//! (`reliability.md` 4.1). Advisories that other rows cover as well are in those rows' tables.
+//! Regression cases for security advisories published against similar servers and libraries. Each case names its
+//! advisory. Advisories that ordinary cases already cover are not repeated here.
 
 use std::{
     collections::BTreeSet,
@@ -19,17 +19,17 @@ use crate::{
 
 const BAD_VERSION: Want = Want::Error(400, 5, "Unsupported protocol version");
 const FORBIDDEN: Want = Want::Error(403, 4, "Forbidden");
-/// What linear work on a megabyte takes at most, in a debug build on a machine with twenty times as much to do. Work that
-/// grows with the square would take a hundred times as long.
+/// The time limit for linear work on a megabyte, in a debug build on a machine overloaded twentyfold. Quadratic work
+/// would take a hundred times as long.
 const LINEAR: Duration = Duration::from_secs(25);
-/// Ids that are looked at together.
+/// The number of ids that are compared with each other.
 const IDS: usize = 32;
 
 pub(crate) fn rows() -> Vec<Row> {
     [ids(), origins(), parsers(), upgrades(), sessions(), headers(), frames(), secrets()].concat()
 }
 
-/// Fails a row that took longer than work which grows with its input may take.
+/// Runs `work`, and fails if it takes longer than `LINEAR`.
 fn in_time(work: impl FnOnce() -> Outcome) -> Outcome {
     let begin = SystemTime::UNIX_EPOCH.elapsed().unwrap();
     work()?;
@@ -37,7 +37,7 @@ fn in_time(work: impl FnOnce() -> Outcome) -> Outcome {
     if took < LINEAR { Ok(()) } else { unexpected(LINEAR, took) }
 }
 
-/// The session answers as if nothing had happened.
+/// Checks that the polling session still works.
 fn lives(to: SocketAddr, query: &str) -> Outcome {
     compare(Want::Text(200, "ok"), exchange(to, &post(query, b"40")).as_ref())?;
     compare(Want::Text(200, r#"40{"sid":"#), exchange(to, &get(query)).as_ref())
@@ -74,7 +74,8 @@ fn ids() -> Vec<Row> {
     ]
 }
 
-/// Ids of one length that are all different, and more than the few letters that say where.
+/// Checks that the ids are distinct, and that any two agree in fewer than half of their characters. Only the node and
+/// shard part may be shared.
 fn unlike(ids: &BTreeSet<String>, prefix: usize) -> Outcome {
     let ids: Vec<&[u8]> = ids.iter().map(|id| &id.as_bytes()[prefix..]).collect();
     let alike = |a: &[u8], b: &[u8]| a.iter().zip(b).filter(|(a, b)| a == b).count();
@@ -179,12 +180,12 @@ fn parsers() -> Vec<Row> {
     ]
 }
 
-/// A packet of a client in `/` that closes its connection.
+/// A case in which a client in `/` sends a packet that must close its connection.
 fn ending(name: &str, packet: &'static str) -> Row {
     Row::new(name, move |node| {
         let mut socket = WebSocket::connected(node.clients);
         socket.text(packet);
-        // What would be waited for may come; it must not be.
+        // Send an attachment too: the connection must close even if the announced data arrives.
         socket.raw(&frame(0x82, b"data"));
         ends(&mut socket, &[])
     })
@@ -198,7 +199,7 @@ fn upgrades() -> Vec<Row> {
                 let mut stream = socket(node.clients).map_err(|error| error.to_string())?;
                 let request = upgrade(&query.replace("polling", "websocket"), &[]);
                 let _ = stream.write_all(&[request.as_slice(), &bytes].concat());
-                // Unread data makes the kernel end it with a reset.
+                // Closing with unread data makes the kernel send a reset.
                 drop(stream);
             }
             lives(node.clients, &query)
@@ -259,7 +260,7 @@ fn sessions() -> Vec<Row> {
             })
         })
         .collect();
-    rows.push(Row::new("CVE-2026-102600: session ids of other nodes that nobody signed", |node| {
+    rows.push(Row::new("CVE-2026-102600: forged session ids of other nodes", |node| {
         let query = polling(node.clients);
         let (start, sid) = query.split_at(query.find("sid=").unwrap() + 4);
         for at in 0..sid.len() {
@@ -272,7 +273,8 @@ fn sessions() -> Vec<Row> {
     rows
 }
 
-/// A WebSocket handshake with more headers; the answer's status, and that it names no extension.
+/// A case that sends a WebSocket handshake with extra headers. It checks the status, and that no extension is
+/// negotiated.
 fn with_headers(name: &str, headers: String, statuses: &'static [u16]) -> Row {
     Row::new(name, move |node| {
         in_time(|| {
@@ -361,7 +363,8 @@ fn frames() -> Vec<Row> {
                 socket.raw(&frame(0x00, piece).repeat(count));
                 socket.raw(&frame(0x80, br#"27["room:leave",{"room":"r"}]"#));
                 match socket.packet() {
-                    // Pieces of nothing make a good packet; so many may still be refused for their number.
+                    // With empty fragments the packet is valid, but it may still be refused for the number of
+                    // fragments.
                     Frame::Text(ack) if piece.is_empty() && is_ok(&ack, 7) => Ok(()),
                     Frame::Close(Some(1002 | 1008 | 1009)) | Frame::End => Ok(()),
                     other => unexpected("an ack or the end", other),

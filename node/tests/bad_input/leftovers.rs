@@ -1,7 +1,7 @@
-//! What clients leave behind once they are gone: nothing. Descriptors, sessions and places of their address come back to
-//! what they were, and no connection costs memory for good.
+//! Leak checks. After all clients have disconnected, file descriptors, sessions and per-address connection counts must
+//! return to their initial values, and memory must not grow with each connection.
 //!
-//! Invariants: every number is the node's own; what is compared is what a node has that nobody uses.
+//! All values come from the node's own metrics.
 
 use std::{thread, time::Duration};
 
@@ -13,21 +13,21 @@ use crate::{
     wire::{Answer, Connection, FRESH_WEBSOCKET, WebSocket},
 };
 
-/// The longest that a socket may stay whose client is gone: `limits.body_timeout`, which none of the rows' other deadlines
-/// passes (5 s for a header block, a handshake, and for hanging up after a close). A loaded machine is late.
+/// How long a socket may stay open after its client has gone: `limits.body_timeout`, plus a margin for a loaded
+/// machine. The other timeouts (headers, handshake, linger after a close) are 5 s.
 const LET_GO: Duration = Duration::from_secs(10 + 5);
 const LOOK_EVERY: Duration = Duration::from_millis(100);
-/// Sockets, and sessions, of one address: enough for all rows at once, few enough that one lost place for each row shows.
+/// The per-address limit on sockets and sessions: high enough for all cases at once, and low enough to reveal one
+/// leaked permit per case.
 pub(crate) const PER_IP: (&str, &str) = ("STARLING_LIMITS__PER_IP", "400");
 const PLACES: usize = 400;
-/// What a pass may leave behind, all in all: an allocator that was asked differently (up to three quarters of a mebibyte
-/// were seen), not what rows were given.
+/// The memory growth allowed per pass. It covers allocator noise (up to 0.75 MiB was observed) but not retained input.
 const LEFT_MAX: f64 = 2.0 * 1024.0 * 1024.0;
-/// How often rows that end at once are repeated to see what a single one leaves behind, and what it may.
+/// How often the quick cases are repeated to measure the leak per case. `LEAK_PER_CASE_MAX` is the limit in bytes.
 const REPEATS: usize = 20;
 const LEFT_MAX_EACH: f64 = 128.0;
 
-/// A node before anybody came.
+/// Tracks a node's resource use, starting before any client connects.
 pub(crate) struct Leftovers<'a> {
     node: &'a Node,
     descriptors: f64,
@@ -40,8 +40,8 @@ impl<'a> Leftovers<'a> {
         Leftovers { node, descriptors: descriptors(node), resident: Vec::new() }
     }
 
-    /// After a pass, when every client is gone: no session and no descriptor is left. Sessions of clients that went without
-    /// a word end by their heartbeat.
+    /// Checks after a pass that no session or descriptor remains, and records the resident memory. Abandoned sessions
+    /// end by heartbeat timeout.
     pub(crate) fn look_after_a_pass(&mut self) {
         self.nobody_is_left();
         self.resident.push(resident(self.node));
@@ -64,14 +64,15 @@ impl<'a> Leftovers<'a> {
         assert!(given_back, "{now} descriptors are open, {before} were before:\n{}", self.node.open_files());
     }
 
-    /// The last two passes left the same. The first fills what is kept for good: an allocator's pools, a store's cache.
+    /// Checks that memory did not grow between the last two passes. The first pass warms up allocator pools and the
+    /// store's cache.
     pub(crate) fn compare_passes(&self) {
         println!("resident after each pass: {:?}", self.resident);
         let [.., before, after] = self.resident[..] else { panic!("fewer than two passes") };
         assert!(after - before <= LEFT_MAX, "{} bytes were not given back: {:?}", after - before, self.resident);
     }
 
-    /// Repeats rows that end at once, twice, and looks at what the second time left.
+    /// Runs the repeated quick cases twice, and checks the memory growth per case of the second run.
     pub(crate) fn repeat(&self, quick: &[Row]) {
         let quick = vec![quick.to_vec(); REPEATS].concat();
         let each: Vec<f64> = (0..2)
@@ -86,7 +87,7 @@ impl<'a> Leftovers<'a> {
         assert!(each[1] <= LEFT_MAX_EACH, "a row leaves {each:?} bytes behind");
     }
 
-    /// The address of all those clients may have what it could have before, and not one more.
+    /// Checks that the clients' address can open exactly its limit of connections, so no permit was leaked.
     pub(crate) fn every_place_is_free(&self) -> Outcome {
         self.nobody_is_left();
         let mut sockets = Vec::new();
@@ -95,7 +96,7 @@ impl<'a> Leftovers<'a> {
             socket.send(b"GET /nothing HTTP/1.1\r\nHost: t\r\n\r\n");
             match socket.answer() {
                 Some(Answer { status: 404, .. }) => sockets.push(socket),
-                other => return unexpected(format!("room for socket {n}"), other),
+                other => return unexpected(format!("a permit for socket {n}"), other),
             }
         }
         drop(sockets);
@@ -104,12 +105,12 @@ impl<'a> Leftovers<'a> {
         for n in 0..PLACES {
             match WebSocket::open(self.node.clients, FRESH_WEBSOCKET) {
                 Ok(session) => sessions.push(session),
-                Err(other) => return unexpected(format!("room for session {n}"), other),
+                Err(other) => return unexpected(format!("a permit for session {n}"), other),
             }
         }
         match WebSocket::open(self.node.clients, FRESH_WEBSOCKET).map(|_| ()) {
             Err(Some(Answer { status: 429, .. })) => Ok(()),
-            other => unexpected("no room for one more", other),
+            other => unexpected("a 429 beyond the per-address limit", other),
         }
     }
 }

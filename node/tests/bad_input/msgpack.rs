@@ -1,5 +1,5 @@
-//! Sessions whose first message is binary speak msgpack: packets in it that are malformed or out of place close the
-//! connection, whatever they claim to be (protocol.md 7).
+//! Bad input in msgpack sessions, which start with a binary message. A malformed or unexpected packet must close the
+//! connection.
 
 use crate::{
     row::{Outcome, Row, unexpected},
@@ -11,7 +11,7 @@ pub(crate) fn rows() -> Vec<Row> {
     [firsts(), packets(), values()].concat()
 }
 
-/// `{"type": kind, "nsp": "/", "data": data}`, the last one as it is given.
+/// Encodes `{"type": kind, "nsp": "/", "data": data}`, where `data` is already msgpack.
 fn packet(kind: u8, data: &[u8]) -> Vec<u8> {
     [b"\x83\xa4type".as_slice(), &[kind], b"\xa3nsp\xa1/\xa4data", data].concat()
 }
@@ -68,7 +68,7 @@ fn firsts() -> Vec<Row> {
     ]
 }
 
-/// A packet of a client in `/` that closes its connection.
+/// A case in which a client in `/` sends a packet that must close its connection.
 fn closing(name: &str, payload: impl Into<Vec<u8>>) -> Row {
     let payload = payload.into();
     Row::new(&format!("msgpack: {name}"), move |node| -> Outcome {
@@ -88,7 +88,7 @@ fn packets() -> Vec<Row> {
         closing("a type that is half a number", b"\x82\xa4type\xca\x3f\x00\x00\x00\xa3nsp\xa1/".to_vec()),
         closing("a type that is text", b"\x83\xa4type\xa12\xa3nsp\xa1/\xa4data\x91\xa1x".to_vec()),
         closing("a namespace that is a number", b"\x83\xa4type\x02\xa3nsp\x05\xa4data\x91\xa1x".to_vec()),
-        closing("a namespace nobody joined", b"\x83\xa4type\x02\xa3nsp\xa2/x\xa4data\x91\xa1x".to_vec()),
+        closing("a namespace that was not joined", b"\x83\xa4type\x02\xa3nsp\xa2/x\xa4data\x91\xa1x".to_vec()),
         closing("a CONNECT_ERROR from a client", packet(4, b"\x81\xa7message\xa1x")),
         closing("an event without arguments", b"\x82\xa4type\x02\xa3nsp\xa1/".to_vec()),
         closing("an event whose arguments are a map", packet(2, b"\x80")),
@@ -113,7 +113,7 @@ fn values() -> Vec<Row> {
         closing("a text that is no UTF-8", packet(2, b"\x92\xa1x\xa2\xff\xfe")),
         closing("a name that is no UTF-8", packet(2, b"\x91\xa2\xff\xfe")),
         closing("a key that is an array", packet(2, b"\x92\xa1x\x81\x90\x01")),
-        closing("an extension nobody knows", packet(2, b"\x92\xa1x\xd4\x63\x00")),
+        closing("an unknown extension type", packet(2, b"\x92\xa1x\xd4\x63\x00")),
         closing("an array that claims 4 billion values", packet(2, b"\xdd\xff\xff\xff\xff\xa1x")),
         closing("an extension of 4 GB", packet(2, b"\x92\xa1x\xc9\xff\xff\xff\xff\x00\x00")),
         Row::new("msgpack: eleven attachments", |node| -> Outcome {

@@ -1,4 +1,4 @@
-//! Clients of Socket.IO 1 and 2 that break the rules of Engine.IO v3 (protocol.md 8), and pages that poll by script tags.
+//! Bad input from Socket.IO 1 and 2 clients: Engine.IO v3 violations, and JSONP polling.
 
 use crate::{
     http::{UNKNOWN_SID, Want, compare},
@@ -17,21 +17,21 @@ pub(crate) fn rows() -> Vec<Row> {
     [bodies(), frames(), versions(), scripts()].concat()
 }
 
-/// A new session: its id.
+/// Opens a polling session and returns its id.
 fn open(node: &Node) -> Result<String, String> {
     let answer = exchange(node.clients, &get(POLLING));
     let sid = answer.as_ref().and_then(|answer| answer.body.split("\"sid\":\"").nth(1)?.split('"').next());
     sid.map_or_else(|| unexpected("a session", &answer), |sid| Ok(sid.to_owned()))
 }
 
-/// A body that cannot be understood: its session is gone.
+/// A case with an invalid body, which must close the session.
 fn body(name: &str, body: impl Into<Vec<u8>>) -> Row {
     let body = body.into();
     Row::new(&format!("old polling: {name}"), move |node| {
         let query = format!("{POLLING}&sid={}", open(node)?);
         compare(Want::Status(&[200, 400]), exchange(node.clients, &post(&query, &body)).as_ref())?;
         let next = exchange(node.clients, &get(&query));
-        // What is wrong above Engine.IO is said to one more poll.
+        // After a Socket.IO error, one more poll receives the close packet.
         let next = next.filter(|next| next.status != 200 || next.body != "1:1");
         next.map_or_else(
             || compare(UNKNOWN_SID, exchange(node.clients, &get(&query)).as_ref()),
@@ -43,7 +43,7 @@ fn body(name: &str, body: impl Into<Vec<u8>>) -> Row {
 fn bodies() -> Vec<Row> {
     vec![
         body("an empty body", ""),
-        body("a body of today's clients", "4a\u{1e}4b"),
+        body("an Engine.IO v4 body", "4a\u{1e}4b"),
         body("a length without a packet", "5:"),
         body("a packet without a length", "40"),
         body("a length that is too long", "9999999999:40"),
@@ -61,7 +61,7 @@ fn bodies() -> Vec<Row> {
         body("more empty packets than a payload may have", "0:".repeat(PACKETS_MAX + 1)),
         body("a namespace that is joined already", "2:40"),
         body("an event of a namespace that is not joined", "14:42/admin,[\"a\"]"),
-        Row::new("old polling: a pong, which nobody asked for, changes nothing", |node| {
+        Row::new("old polling: an unsolicited pong changes nothing", |node| {
             let query = format!("{POLLING}&sid={}", open(node)?);
             compare(Want::Text(200, "ok"), exchange(node.clients, &post(&query, b"1:3")).as_ref())?;
             compare(Want::Text(200, "ok"), exchange(node.clients, &post(&query, b"1:2")).as_ref())?;
@@ -70,7 +70,7 @@ fn bodies() -> Vec<Row> {
     ]
 }
 
-/// A frame after which the WebSocket is closed.
+/// A case with a frame that must close the WebSocket.
 fn fatal(name: &str, bytes: Vec<u8>) -> Row {
     Row::new(&format!("old websocket: {name}"), move |node| {
         let mut socket = welcomed(node)?;
@@ -86,7 +86,7 @@ fn welcomed(node: &Node) -> Result<WebSocket, String> {
     let mut socket = WebSocket::open(node.clients, WEBSOCKET).or_else(|answer| unexpected("a WebSocket", answer))?;
     match (socket.next(), socket.next()) {
         (Frame::Text(open), Frame::Text(connect)) if open.starts_with("0{") && connect == "40" => Ok(socket),
-        other => unexpected("an open packet and a welcome", other),
+        other => unexpected("an open packet and a CONNECT", other),
     }
 }
 
@@ -94,11 +94,11 @@ fn frames() -> Vec<Row> {
     vec![
         fatal("bytes without a type", frame(0x82, b"")),
         fatal("bytes of an unknown type", frame(0x82, b"\x07abc")),
-        fatal("bytes that nobody announced", frame(0x82, b"\x04abc")),
+        fatal("an attachment without a header", frame(0x82, b"\x04abc")),
         fatal("base64 of an unknown type", frame(0x81, b"b5AAAA")),
-        fatal("base64 that is none", frame(0x81, b"b4!")),
+        fatal("invalid base64", frame(0x81, b"b4!")),
         fatal("a binary event without attachments", frame(0x81, br#"450-["a"]"#)),
-        Row::new("old websocket: ten thousand pings have as many answers", |node| {
+        Row::new("old websocket: ten thousand pings get as many pongs", |node| {
             let mut socket = welcomed(node)?;
             socket.raw(&frame(0x81, b"2").repeat(10_000));
             let answered = (0..10_000).all(|_| socket.next() == Frame::Text("3".to_owned()));
@@ -109,7 +109,7 @@ fn frames() -> Vec<Row> {
 
 fn versions() -> Vec<Row> {
     vec![
-        Row::new("old: a version of which nobody has heard", |node| {
+        Row::new("old: an unsupported version", |node| {
             compare(BAD_VERSION, exchange(node.clients, &get("EIO=2&transport=polling")).as_ref())
         }),
         Row::new("old: a session of one revision and a request of the other", |node| {
@@ -129,7 +129,7 @@ fn versions() -> Vec<Row> {
     ]
 }
 
-/// A script tag of a page that says where it is with these headers.
+/// Sends a JSONP poll with these extra headers, such as `Referer`, and checks the response.
 fn script(node: &Node, query: &str, headers: &str, want: Want) -> Outcome {
     let request = format!("GET /socket.io/?{query} HTTP/1.1\r\nHost: t\r\n{headers}\r\n");
     compare(want, exchange(node.clients, request.as_bytes()).as_ref())
@@ -157,7 +157,7 @@ fn scripts() -> Vec<Row> {
             let query = "EIO=3&transport=polling&j=0](alert(1))//";
             script(node, query, "Referer: http://t/\r\n", Want::Text(200, "___eio[01](\""))
         }),
-        Row::new("old: a script for a client of today is none", |node| {
+        Row::new("old: JSONP is ignored for a v4 client", |node| {
             script(node, "EIO=4&transport=polling&j=0", "", Want::Text(200, "0{\"sid\""))
         }),
     ]

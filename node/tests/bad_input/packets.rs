@@ -1,4 +1,4 @@
-//! Socket.IO packets that are malformed or out of place: the whole connection is closed (protocol.md 7).
+//! Malformed or unexpected Socket.IO packets, which must close the whole connection.
 
 use crate::{
     row::{Row, unexpected},
@@ -12,7 +12,7 @@ pub(crate) fn rows() -> Vec<Row> {
     [texts(), binaries(), connects()].concat()
 }
 
-/// Packets by a client in `/` that close its connection.
+/// A case in which a client in `/` sends packets that must close its connection.
 fn closing(name: &str, packets: &[&str]) -> Row {
     let packets: Vec<String> = packets.iter().map(|packet| (*packet).to_owned()).collect();
     Row::new(&format!("packet: {name}"), move |node| {
@@ -107,7 +107,7 @@ fn connects() -> Vec<Row> {
         first("an auth that is cut short", frame(0x81, br#"40{"token":"#)),
         first("an event before it", frame(0x81, br#"42["x"]"#)),
         first("a disconnect before it", frame(0x81, b"41")),
-        first("msgpack that is none", frame(0x82, b"\xc1\xc1\xc1")),
+        first("invalid msgpack", frame(0x82, b"\xc1\xc1\xc1")),
         first("msgpack that claims 4 billion entries", frame(0x82, b"\xdf\xff\xff\xff\xff")),
         Row::new("connect: more namespaces than a connection may join", |node| {
             let mut socket = WebSocket::connected(node.clients);
@@ -131,7 +131,7 @@ fn connects() -> Vec<Row> {
             socket.text(&format!("40/{},", "n".repeat(300)));
             match socket.packet() {
                 Frame::Text(refusal) if refusal.starts_with("44/nnn") && refusal.contains(r#""code":"#) => Ok(()),
-                // A name over the limit may also count as a packet that cannot be read.
+                // A name over the limit may also be treated as an undecodable packet.
                 Frame::Close(_) | Frame::End => Ok(()),
                 other => unexpected("CONNECT_ERROR or the end", other),
             }

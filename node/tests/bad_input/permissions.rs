@@ -1,6 +1,6 @@
-//! Clients that want what the configuration does not give them: each gets the refusal it is owed, and nothing else.
+//! Requests that the access rules forbid. Each must be refused with the documented code and have no other effect.
 //!
-//! Invariant: nobody is signed in here, so that every name in a room, an argument or a handshake is a claim without proof.
+//! No client is authenticated, so every user name in a room, an argument or a handshake is an unverified claim.
 
 use std::time::{Duration, SystemTime};
 
@@ -14,7 +14,7 @@ use crate::{
     wire::{Frame, WebSocket, exchange, get, polling, post},
 };
 
-/// What the rows are about.
+/// The node configuration for these cases.
 pub(crate) const RULES: &str = r#"
 [auth]
 anonymous = true
@@ -88,24 +88,24 @@ pattern = "read:*"
 allow_publish = "nobody"
 "#;
 
-/// What four verbs do with a room.
+/// The four built-in events that need a room permission.
 const VERBS: [&str; 4] = ["room:join", "room:publish", "room:history", "room:presence"];
 const OPEN: &str = "/open";
 const LOUD: &str = "/loud";
 const CURSORS: &str = "/cursors";
-/// What one look through a long list takes at most, on a loaded machine.
+/// The time limit for one pass over a long list, on a loaded machine.
 const AT_ONCE: Duration = Duration::from_secs(10);
 
 pub(crate) fn rows() -> Vec<Row> {
     [quick(), lookalikes(), namespaces(), forgeries(), disguises()].concat()
 }
 
-/// Those that end at once and after which no message and no session is kept.
+/// The cases that finish immediately and leave no message or session behind.
 pub(crate) fn quick() -> Vec<Row> {
     [rooms(), strangers(), members(), sockets(), ephemeral()].concat()
 }
 
-/// What a verb is given: more than it needs, so that one argument serves all.
+/// Builds the event `verb` for a room. The argument has extra fields, so that it is valid for all four events.
 fn event(verb: &str, room: &str) -> Value {
     json!([verb, {"room": room, "event": "e", "args": []}])
 }
@@ -120,14 +120,14 @@ fn client(to: std::net::SocketAddr, namespace: &str) -> Result<WebSocket, String
     }
 }
 
-/// One event of a stranger in this namespace, and the code of its refusal.
+/// A case in which an anonymous client sends one event in a namespace and must be refused with `code`.
 fn denied(name: &str, namespace: &'static str, event: Value, code: &'static str) -> Row {
     Row::new(&format!("permission: {name}"), move |node| {
         refused_in(&mut client(node.clients, namespace)?, namespace, &event, code)
     })
 }
 
-/// Every verb on a room.
+/// One case for each of the four events on `room`, all refused with `code`.
 fn all_denied(name: &str, room: &str, code: &'static str) -> Vec<Row> {
     VERBS.iter().map(|verb| denied(&format!("{verb} of {name}"), "/", event(verb, room), code)).collect()
 }
@@ -141,9 +141,9 @@ fn rooms() -> Vec<Row> {
     let named = [
         ("a room that is closed", "closed", "forbidden"),
         ("a room for those who are signed in", "staff:1", "unauthorized"),
-        ("somebody's inbox", "inbox:ann", "unauthorized"),
-        ("somebody's own room", "user:ann", "forbidden"),
-        ("the own room of nobody", "user:", "forbidden"),
+        ("another user's inbox", "inbox:ann", "unauthorized"),
+        ("another user's own room", "user:ann", "forbidden"),
+        ("a user room without a user", "user:", "forbidden"),
     ];
     let mut rows: Vec<Row> = named.into_iter().flat_map(|(name, room, code)| all_denied(name, room, code)).collect();
     let patterns = [("staff:*", "unauthorized"), ("inbox:{user}", "unauthorized"), ("inbox:*", "unauthorized")];
@@ -154,23 +154,23 @@ fn rooms() -> Vec<Row> {
     rows
 }
 
-/// Rooms that are not what their names look like.
+/// Cases for a room name that looks like a pattern, and for refusals that could reveal whether a room exists.
 fn lookalikes() -> Vec<Row> {
     vec![
-        Row::new("permission: a star is a room like any other, and hears no other", |node| {
+        Row::new("permission: a room named * is ordinary and receives nothing from other rooms", |node| {
             let (mut star, mut other) = (client(node.clients, "/")?, client(node.clients, "/")?);
             granted(&mut star, "/", &event("room:join", "*"))?;
             granted(&mut other, "/", &event("room:join", "star-test"))?;
             granted(&mut other, "/", &event("room:publish", "star-test"))?;
             hears_nothing(&mut star, "/")
         }),
-        Row::new("permission: a refusal does not say whether the room exists", |node| {
+        Row::new("permission: a refusal does not reveal whether the room exists", |node| {
             let mut socket = client(node.clients, "/")?;
             granted(&mut client(node.clients, "/")?, "/", &event("room:join", "exists"))?;
             for verb in ["room:publish", "room:history", "room:presence"] {
                 let answers = ["exists", "does-not"].map(|room| ask_in(&mut socket, "/", &event(verb, room)));
                 if answers[0].is_err() || answers[0] != answers[1] {
-                    return unexpected("one answer for both", answers);
+                    return unexpected("the same reply for both rooms", answers);
                 }
             }
             Ok(())
@@ -178,7 +178,7 @@ fn lookalikes() -> Vec<Row> {
     ]
 }
 
-/// The next thing a socket hears is the answer to what it asks now.
+/// Checks that the socket received no event: its next packet must be the ack of a new request.
 fn hears_nothing(socket: &mut WebSocket, namespace: &str) -> Outcome {
     granted(socket, namespace, &json!(["room:leave", {"room": "never joined"}])).map(|_| ())
 }
@@ -188,15 +188,20 @@ fn strangers() -> Vec<Row> {
         denied("publishing without joining", "/", event("room:publish", "lobby"), "not_member"),
         denied("reading history without joining", "/", event("room:history", "lobby"), "not_member"),
         denied("listing members without joining", "/", event("room:presence", "lobby"), "not_member"),
-        denied("telling a whole namespace", "/", json!(["room:publish", {"event": "e", "args": []}]), "forbidden"),
         denied(
-            "telling a whole namespace by a room that is null",
+            "publishing to a whole namespace",
+            "/",
+            json!(["room:publish", {"event": "e", "args": []}]),
+            "forbidden",
+        ),
+        denied(
+            "publishing to a whole namespace with a null room",
             "/",
             json!(["room:publish", {"room": null, "event": "e", "args": []}]),
             "forbidden",
         ),
         denied("two rooms in one argument", "/", raw_twice(), "bad_request"),
-        Row::new("permission: of two arguments the second is none", |node| {
+        Row::new("permission: a second argument is ignored", |node| {
             let mut socket = client(node.clients, "/")?;
             granted(&mut socket, "/", &json!(["room:join", {"room": "lobby"}, {"room": "closed"}]))?;
             refused_in(&mut socket, "/", &event("room:publish", "closed"), "forbidden")
@@ -209,7 +214,7 @@ fn strangers() -> Vec<Row> {
             }
             refused_in(&mut socket, "/", &event("room:history", "closed"), "forbidden")
         }),
-        Row::new("permission: a refusal that nobody asked to hear is one all the same", |node| {
+        Row::new("permission: a request without an ack id is refused too", |node| {
             let mut socket = client(node.clients, "/")?;
             socket.text(r#"42["room:join",{"room":"closed"}]"#);
             socket.text(r#"42["room:join",{"room":"inbox:ann"}]"#);
@@ -218,7 +223,7 @@ fn strangers() -> Vec<Row> {
     ]
 }
 
-/// The same key twice, which no JSON value of ours can hold: the text is put in by `ask_in` as it is.
+/// An event with a duplicate key. `Value` cannot represent that, so it is a string, which `call_in` sends verbatim.
 fn raw_twice() -> Value {
     Value::String(r#"["room:join",{"room":"lobby","room":"closed"}]"#.to_owned())
 }
@@ -239,21 +244,18 @@ fn members() -> Vec<Row> {
         })
     };
     vec![
-        diary("a member reads history that is nobody's", event("room:history", "diary")),
-        diary("a member lists members that are nobody's to see", event("room:presence", "diary")),
+        diary("a member reads forbidden history", event("room:history", "diary")),
+        diary("a member lists forbidden presence", event("room:presence", "diary")),
         diary("a member joins again, with history", json!(["room:join", {"room": "diary", "history": {"last": 9}}])),
         diary("a member joins again, with presence", json!(["room:join", {"room": "diary", "presence": true}])),
-        joining(
-            "joining with history that is nobody's joins nothing",
-            json!({"room": "diary", "history": {"last": 1}}),
-        ),
-        joining("joining with presence that is nobody's joins nothing", json!({"room": "diary", "presence": true})),
-        Row::new("permission: a member publishes where nobody may", |node| {
+        joining("joining with forbidden history joins nothing", json!({"room": "diary", "history": {"last": 1}})),
+        joining("joining with forbidden presence joins nothing", json!({"room": "diary", "presence": true})),
+        Row::new("permission: a member publishes to a read-only room", |node| {
             let mut socket = client(node.clients, "/")?;
             granted(&mut socket, "/", &event("room:join", "news"))?;
             refused_in(&mut socket, "/", &event("room:publish", "news"), "forbidden")
         }),
-        Row::new("permission: who left is no member", |node| {
+        Row::new("permission: a socket that left is not a member", |node| {
             let mut socket = client(node.clients, "/")?;
             granted(&mut socket, "/", &event("room:join", "lobby"))?;
             granted(&mut socket, "/", &event("room:leave", "lobby"))?;
@@ -301,7 +303,7 @@ fn namespaces() -> Vec<Row> {
     let mut rows: Vec<Row> = unwritten
         .into_iter()
         .map(|namespace| {
-            Row::new(&format!("permission: a namespace that is not written, {namespace}"), move |node| {
+            Row::new(&format!("permission: a namespace that is not configured, {namespace}"), move |node| {
                 let mut socket = client(node.clients, "/")?;
                 socket.text(&format!("40{namespace},{{\"user\":\"ann\"}}"));
                 let refusal = r#"{"data":{"code":"bad_request"},"message":"Invalid namespace"}"#;
@@ -324,13 +326,13 @@ fn namespaces() -> Vec<Row> {
             }
             Ok(())
         }),
-        Row::new("permission: a room hears nothing of its namesake elsewhere", |node| {
+        Row::new("permission: rooms of the same name in two namespaces are separate", |node| {
             let (mut here, mut there) = (client(node.clients, "/")?, client(node.clients, OPEN)?);
             granted(&mut here, "/", &event("room:join", "namesake"))?;
             granted(&mut there, OPEN, &event("room:publish", "namesake"))?;
             hears_nothing(&mut here, "/")
         }),
-        Row::new("permission: a whole namespace is no other", |node| {
+        Row::new("permission: a namespace broadcast stays in its namespace", |node| {
             let (mut here, mut there) = (client(node.clients, "/")?, client(node.clients, LOUD)?);
             granted(&mut there, LOUD, &json!(["room:publish", {"event": "all", "args": []}]))?;
             hears_nothing(&mut here, "/")
@@ -341,7 +343,7 @@ fn namespaces() -> Vec<Row> {
 
 fn forgeries() -> Vec<Row> {
     vec![
-        Row::new("permission: nobody says who a message is from, nor when or where it stands", |node| {
+        Row::new("permission: a client cannot set a message's sender, time or position", |node| {
             let mut socket = client(node.clients, OPEN)?;
             let forged = json!(["room:publish", {"room": "forged", "event": "e", "args": [], "from": "ann", "user": "ann",
                 "offset": 7_777_777, "epoch": "forged", "time_ms": 1}]);
@@ -353,9 +355,9 @@ fn forgeries() -> Vec<Row> {
                 && item["offset"] != json!(7_777_777)
                 && item["epoch"] != json!("forged")
                 && item["time_ms"].as_u64().is_some_and(|time| time > 1);
-            if honest { Ok(()) } else { unexpected("what the node knows", item) }
+            if honest { Ok(()) } else { unexpected("values assigned by the node", item) }
         }),
-        Row::new("permission: nobody says who a member is", |node| {
+        Row::new("permission: a client cannot set its presence identity", |node| {
             let mut socket = client(node.clients, OPEN)?;
             let forged = json!({"id": "forged", "user": "ann", "info": {"admin": true}});
             let join = json!(["room:join", {"room": "masked", "presence": true, "member": forged, "user": "ann",
@@ -365,7 +367,7 @@ fn forgeries() -> Vec<Row> {
             let honest = member["id"].as_str().is_some_and(|id| id != "forged")
                 && member.get("user").is_none()
                 && member.get("info").is_none();
-            if honest { Ok(()) } else { unexpected("what the node knows", joined) }
+            if honest { Ok(()) } else { unexpected("values assigned by the node", joined) }
         }),
         claimed("a user in the handshake", r#"40{"user":"ann","sub":"ann","identity":{"user":"ann"}}"#),
         claimed("a token without a signature", r#"40{"token":"eyJhbGciOiJub25lIn0.eyJzdWIiOiJhbm4ifQ."}"#),
@@ -386,14 +388,14 @@ fn forgeries() -> Vec<Row> {
     ]
 }
 
-/// Whoever says to be ann is not let into what is hers.
+/// A case in which a client claims to be the user `ann` without proof, and must be refused that user's rooms.
 fn claimed(name: &str, connect: &'static str) -> Row {
     Row::new(&format!("permission: {name} proves nothing"), move |node| {
         let (mut socket, _) = WebSocket::session(node.clients);
         socket.text(connect);
         match socket.packet() {
             Frame::Text(connect) if connect.starts_with("40{") => {}
-            // Where tokens are read, one that proves nothing is refused.
+            // A node that verifies tokens refuses an invalid one at CONNECT.
             Frame::Text(refusal) if refusal.starts_with("44{") => return Ok(()),
             other => return unexpected("CONNECT", other),
         }
@@ -421,11 +423,11 @@ fn ephemeral() -> Vec<Row> {
             join(json!({"room": "r", "presence": true})),
             "bad_request",
         ),
-        denied("publishing where nobody may", CURSORS, event("room:publish", "read:1"), "forbidden"),
+        denied("publishing to a read-only room", CURSORS, event("room:publish", "read:1"), "forbidden"),
     ]
 }
 
-/// What is refused one way is refused any other.
+/// Cases that try to bypass a refusal by polling or through relayed events.
 fn disguises() -> Vec<Row> {
     let passed_on = |name: &str, room: &'static str, event: Value, code: &'static str| {
         Row::new(&format!("permission: {name}"), move |node| {
@@ -446,11 +448,11 @@ fn disguises() -> Vec<Row> {
             compare(Want::Text(200, "ok"), exchange(node.clients, &post(&query, join)).as_ref())?;
             compare(Want::Text(200, r#""code":"forbidden""#), exchange(node.clients, &get(&query)).as_ref())
         }),
-        passed_on("an event passed on to a room nobody writes to", "read:2", json!(["move", 1]), "forbidden"),
+        passed_on("an event relayed to a read-only room", "read:2", json!(["move", 1]), "forbidden"),
         passed_on("a forged notice of a member", "notices", json!(["room:joined", {"room": "notices"}]), "bad_request"),
         passed_on("a forged notice of a gap", "notices", json!(["room:gap", {"room": "notices"}]), "bad_request"),
         passed_on("a forged notice of the session", "notices", json!(["auth:expired", {}]), "bad_request"),
-        Row::new("permission: an event passed on reaches no room but its sender's", |node| {
+        Row::new("permission: a relayed event reaches only its sender's rooms", |node| {
             let (mut sender, mut other) = (client(node.clients, CURSORS)?, client(node.clients, CURSORS)?);
             granted(&mut other, CURSORS, &event("room:join", "elsewhere"))?;
             sender.text(r#"42/cursors,7["move",{"room":"elsewhere"}]"#);

@@ -1,4 +1,5 @@
-//! `room:*` events with arguments that make no sense: `{ok:false, code}` by ack, and the socket lives (interface.md 1.1).
+//! `room:*` events with invalid arguments. Each must be acknowledged with `{ok:false, code}`, and the socket must stay
+//! connected.
 
 use serde_json::{Value, json};
 
@@ -24,8 +25,8 @@ fn refused(socket: &mut WebSocket, event: &Value, code: &str) -> Outcome {
     refused_in(socket, "/", event, code)
 }
 
-/// Sends one event in a namespace and returns the argument of its ack. A string is sent as it is: text that no JSON value
-/// could hold.
+/// Sends one event in a namespace and returns the argument of its ack. A string is sent verbatim, which allows text
+/// that `Value` cannot represent.
 pub(crate) fn ask_in(socket: &mut WebSocket, namespace: &str, event: &Value) -> Result<Value, String> {
     let text = event.as_str().map_or_else(|| event.to_string(), str::to_owned);
     let namespace = if namespace == "/" { String::new() } else { format!("{namespace},") };
@@ -41,7 +42,7 @@ pub(crate) fn ask_in(socket: &mut WebSocket, namespace: &str, event: &Value) -> 
     }
 }
 
-/// The refusal has a code and a text for people, and the socket is as good as before.
+/// Checks that the event is refused with `code` and a message, and that the socket still works afterwards.
 pub(crate) fn refused_in(socket: &mut WebSocket, namespace: &str, event: &Value, code: &str) -> Outcome {
     let answer = ask_in(socket, namespace, event)?;
     let message = answer["message"].as_str().is_some_and(|message| !message.is_empty());
@@ -122,7 +123,7 @@ fn publishes() -> Vec<Row> {
     ]
 }
 
-/// The rule of room names holds for every verb that takes one.
+/// Room name validation applies to every event that takes a room.
 fn names() -> Vec<Row> {
     let mut rows = Vec::new();
     for verb in ["room:join", "room:publish", "room:history"] {
@@ -165,7 +166,7 @@ fn limits() -> Vec<Row> {
             let after = ask(&mut socket, &json!(["room:leave", {"room": "r"}]))?;
             if after["ok"] == json!(true) { Ok(()) } else { unexpected("a socket that works", after) }
         }),
-        Row::new("room: an event that nobody handles", |node| {
+        Row::new("room: an event without a handler", |node| {
             refused(&mut WebSocket::connected(node.clients), &json!(["nobody:listens", 1]), "unhandled_event")
         }),
         Row::new("room: joining the room of another socket's id", |node| {

@@ -10,17 +10,17 @@ use crate::{
 };
 
 const MAX_PAYLOAD: usize = 1_000_000;
-/// Sooner than a node that closes only because it waited for the client long enough.
+/// The time limit for the node to close the TCP connection. It is below the node's own timeout for the client's close.
 const AT_ONCE: Duration = Duration::from_secs(4);
-/// Who was told that it is over has five seconds to hang up; a loaded machine is late.
+/// The time limit for the node to release a closed socket: its five-second linger, plus a margin for a loaded machine.
 const LET_GO: Duration = Duration::from_secs(10);
 const PAUSE: Duration = Duration::from_millis(100);
 const PROTOCOL_ERROR: &[u16] = &[1002];
 const NOT_UTF8: &[u16] = &[1007];
 const TOO_BIG: &[u16] = &[1009];
 
-/// Reads until the connection is closed; `codes` are the close codes that are right, none of them means any. The node does
-/// not wait for the client to hang up: nothing follows its close.
+/// Checks that the node closes the WebSocket with one of `codes` (any code if empty), and then ends the TCP connection
+/// without waiting for the client.
 pub(crate) fn ends(socket: &mut WebSocket, codes: &[u16]) -> Outcome {
     match socket.packet() {
         Frame::Close(Some(code)) if codes.is_empty() || codes.contains(&code) => {}
@@ -31,7 +31,7 @@ pub(crate) fn ends(socket: &mut WebSocket, codes: &[u16]) -> Outcome {
     let begin = now();
     match (socket.next(), now().saturating_sub(begin)) {
         (Frame::End, waited) if waited < AT_ONCE => Ok(()),
-        other => unexpected("the end right behind the close", other),
+        other => unexpected("the connection to end right after the close frame", other),
     }
 }
 
@@ -39,7 +39,7 @@ pub(crate) fn rows() -> Vec<Row> {
     [frames(), sizes(), packets(), harmless()].concat()
 }
 
-/// Bytes that end the connection with one of these codes.
+/// A case with bytes that must close the connection with one of `codes`.
 fn ending(name: &str, bytes: impl Into<Vec<u8>>, codes: &'static [u16]) -> Row {
     let bytes = bytes.into();
     Row::new(&format!("websocket: {name}"), move |node| {
@@ -81,7 +81,7 @@ fn sizes() -> Vec<Row> {
     ]
 }
 
-/// Engine.IO packets: the connection ends, by which code is free.
+/// Invalid Engine.IO packets. The connection must close, with any code.
 fn packets() -> Vec<Row> {
     vec![
         ending("an empty packet", frame(0x81, b""), &[]),
@@ -104,7 +104,7 @@ fn packets() -> Vec<Row> {
     ]
 }
 
-/// A packet with no meaning from a client: whether it is ignored or ends the connection is free.
+/// A case with a packet that has no meaning from a client. The node may ignore it or close the connection.
 fn tolerated(name: &str, packet: &'static str) -> Row {
     Row::new(&format!("websocket: {name}"), move |node| {
         let mut socket = WebSocket::connected(node.clients);
@@ -123,7 +123,7 @@ fn harmless() -> Vec<Row> {
         tolerated("an open packet from a client", "0{}"),
         tolerated("an upgrade packet without an upgrade", "5"),
         tolerated("a noop from a client", "6"),
-        tolerated("a pong that nobody asked for", "3"),
+        tolerated("an unsolicited pong", "3"),
         Row::new("websocket: half a frame and then nothing", |node| {
             let mut socket = WebSocket::connected(node.clients);
             socket.raw(&frame(0x81, b"42[\"x\"]")[..7]);
@@ -139,7 +139,7 @@ fn harmless() -> Vec<Row> {
                 other => unexpected("a pong and an ack", other),
             }
         }),
-        Row::new("websocket: who does not hang up after the close is let go", |node| {
+        Row::new("websocket: the socket is released if the client stays connected after the close", |node| {
             let mut socket = WebSocket::connected(node.clients);
             socket.raw(&frame(0xf1, b"3"));
             ends(&mut socket, PROTOCOL_ERROR)?;
@@ -148,7 +148,11 @@ fn harmless() -> Vec<Row> {
                 std::thread::sleep(PAUSE);
                 !socket.takes(&frame(0x89, b"still here"))
             });
-            if refused { Ok(()) } else { unexpected("a socket that the node has let go of", "one that takes bytes") }
+            if refused {
+                Ok(())
+            } else {
+                unexpected("a socket that the node has released", "a socket that still accepts bytes")
+            }
         }),
         Row::new("websocket: a close is echoed", |node| {
             let mut socket = WebSocket::connected(node.clients);

@@ -1,6 +1,4 @@
-//! What all tests of the real program share: the process, clients by hand, and the node's own numbers.
-//!
-//! Invariants: nothing here knows what is being tested.
+//! Shared helpers for tests against a real node process: starting the process, raw clients, and reading its metrics.
 
 #![allow(
     dead_code,
@@ -15,24 +13,24 @@ pub(crate) mod wire;
 
 use node::Node;
 
-/// One of the node's numbers, now: `name`, or `name{label="word"}`.
+/// The current value of a metric, given as `name` or `name{label="value"}`.
 pub(crate) fn metric(node: &Node, name: &str) -> f64 {
     let answer = wire::fetch(node.admin, "/metrics").expect("no metrics");
     let line = answer.body.lines().find(|line| line.split(' ').next() == Some(name));
     line.and_then(|line| line.rsplit(' ').next()).and_then(|value| value.parse().ok()).expect(name)
 }
 
-/// How often something was refused for this reason.
+/// The number of refusals with this reason.
 pub(crate) fn rejected(node: &Node, reason: &str) -> f64 {
     metric(node, &format!("starling_rejected_total{{reason=\"{reason}\"}}"))
 }
 
-/// Files and sockets the node has open.
+/// The number of file descriptors that the node has open.
 pub(crate) fn descriptors(node: &Node) -> f64 {
     metric(node, "process_open_fds")
 }
 
-/// Looks until it holds.
+/// Polls until the condition holds, and panics after 20 seconds.
 pub(crate) fn until(what: &str, holds: impl Fn() -> bool) {
     for _ in 0..400 {
         if holds() {

@@ -1,7 +1,7 @@
-//! The real program on free loopback ports, with a data directory that is thrown away.
+//! Runs the `starling` binary on free loopback ports, with a temporary data directory.
 //!
-//! Invariants: its standard error goes to a file, so that it never blocks on a pipe and a failure can show it; the process
-//! is ended whatever happens to the test.
+//! Standard error goes to a file, so that the process never blocks on a pipe and a failure can print it. The process is
+//! killed on drop, however the test ends.
 
 use std::{
     ffi::OsStr,
@@ -22,7 +22,7 @@ use super::{
     wire,
 };
 
-/// How long a connection may live without a namespace, here: short enough to be waited for.
+/// The node's timeout for joining a namespace, short enough for a test to wait for it.
 pub(crate) const CONNECT_TIMEOUT: Duration = Duration::from_secs(6);
 const START_ATTEMPTS: u32 = 600;
 const PAUSE: Duration = Duration::from_millis(50);
@@ -36,17 +36,18 @@ pub(crate) struct Node {
 }
 
 impl Node {
-    /// Starts it with these environment variables and waits until it is ready.
+    /// Starts a node with these environment variables and waits until it is ready.
     pub(crate) fn start_with(settings: &[(&str, &str)]) -> Node {
         Node::start(program(), None, settings)
     }
 
-    /// The same with a configuration file: what it does not say is as strict as in production.
+    /// Like `start_with`, with a configuration file. Settings that the file omits have their strict production
+    /// defaults.
     pub(crate) fn start_with_file(file: &str, settings: &[(&str, &str)]) -> Node {
         Node::start(program(), Some(file), settings)
     }
 
-    /// As `start_with`, of a program with a node embedded, one of `node/examples`.
+    /// Like `start_with`, for a program from `node/examples` that embeds a node.
     pub(crate) fn start_example(name: &str, settings: &[(&str, &str)]) -> Node {
         let starling = program();
         let path = Path::new(starling.get_program()).with_file_name("examples").join(name);
@@ -54,7 +55,7 @@ impl Node {
         Node::start(without_settings(path), None, settings)
     }
 
-    /// As `start_with`, with so few descriptors.
+    /// Like `start_with`, with a limit on open file descriptors.
     pub(crate) fn start_short_of_descriptors(descriptors: u32, settings: &[(&str, &str)]) -> Node {
         let mut shell = Command::new("sh");
         let program = program();
@@ -92,7 +93,7 @@ impl Node {
         panic!("the node did not become ready:\n{}", node.stderr());
     }
 
-    /// Whether it is alive and says so.
+    /// Checks that the process is running and that `/livez` succeeds.
     pub(crate) fn check(&self) -> Outcome {
         self.check_process()?;
         let live = wire::fetch(self.admin, "/livez");
@@ -102,7 +103,7 @@ impl Node {
         }
     }
 
-    /// Asks it to stop, and looks for traces of a panic.
+    /// Sends SIGTERM, and checks that the process exits cleanly without a panic.
     pub(crate) fn stop(&self) -> Outcome {
         let asked = kill_process(Pid::from_child(&self.child.lock().unwrap()), Signal::TERM);
         assert_eq!(asked, Ok(()), "SIGTERM could not be sent");
@@ -117,10 +118,10 @@ impl Node {
             }
             thread::sleep(PAUSE);
         }
-        Err("it did not stop within 30 s of SIGTERM".to_owned())
+        Err("the node did not stop within 30 s of SIGTERM".to_owned())
     }
 
-    /// What its descriptors are, one a line.
+    /// The targets of the process's file descriptors, one per line.
     pub(crate) fn open_files(&self) -> String {
         let of = format!("/proc/{}/fd", self.child.lock().unwrap().id());
         let names = fs::read_dir(of).unwrap().filter_map(|entry| fs::read_link(entry.ok()?.path()).ok());
@@ -151,7 +152,7 @@ impl Drop for Node {
     }
 }
 
-/// The program under test, without the settings of whoever runs the test.
+/// A command for the `starling` binary, without the `STARLING_` variables of the test environment.
 pub(crate) fn program() -> Command {
     without_settings(env!("CARGO_BIN_EXE_starling"))
 }

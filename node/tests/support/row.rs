@@ -1,13 +1,13 @@
-//! One row of the table: a name, what is done, and what must come of it.
+//! Test cases for table-driven tests against a running node.
 
 use std::sync::Arc;
 
 use super::node::Node;
 
-/// What a row says when the node did something else.
+/// The result of a test case. An error describes the unexpected behaviour.
 pub(crate) type Outcome = Result<(), String>;
 
-/// A case. `run` sends the bad input and compares the answer.
+/// One test case. `run` sends the bad input and checks the response.
 #[derive(Clone)]
 pub(crate) struct Row {
     pub(crate) name: String,
@@ -20,7 +20,7 @@ impl Row {
     }
 }
 
-/// Fails a row with what was seen instead.
+/// Fails a test case with the expected and the actual value.
 pub(crate) fn unexpected<T>(wanted: impl std::fmt::Debug, seen: impl std::fmt::Debug) -> Result<T, String> {
     Err(format!("wanted {wanted:?}, saw {seen:?}"))
 }

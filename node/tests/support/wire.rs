@@ -1,7 +1,7 @@
-//! HTTP/1.1 and WebSocket by hand, over blocking sockets: just enough to send what no library would.
+//! Minimal HTTP/1.1 and WebSocket clients over blocking sockets, for sending input that a library would not produce.
 //!
-//! Invariants: every read has a deadline, so that a node that says nothing fails a row instead of hanging the test;
-//! nothing here checks what it sends.
+//! Outgoing data is never validated. Every read has a timeout, so that an unresponsive node fails a test instead of
+//! hanging it.
 
 use std::{
     io::{self, BufRead, BufReader, Read, Write},
@@ -9,16 +9,16 @@ use std::{
     time::Duration,
 };
 
-/// Longer than every deadline of the node that a row waits for.
+/// The read and write timeout. It is longer than every node timeout that a test waits for.
 const PATIENCE: Duration = Duration::from_secs(30);
-/// A node that has nothing to say but heartbeats does not answer.
+/// A test fails after this many consecutive heartbeats while it waits for a packet.
 const HEARTBEATS_MAX: usize = 4;
 const MASK: [u8; 4] = [0x37, 0xfa, 0x21, 0x3d];
 
 /// The query of a WebSocket that opens a session.
 pub(crate) const FRESH_WEBSOCKET: &str = "EIO=4&transport=websocket";
 
-/// An HTTP answer.
+/// An HTTP response.
 #[derive(Debug)]
 pub(crate) struct Answer {
     pub(crate) status: u16,
@@ -32,7 +32,7 @@ impl Answer {
     }
 }
 
-/// Bytes in both directions: TCP, or TLS over it.
+/// A byte stream: TCP, or TLS over TCP.
 pub(crate) trait Duplex: Read + Write + Send {}
 
 impl<T: Read + Write + Send> Duplex for T {}
@@ -51,17 +51,17 @@ impl Connection {
         Ok(Connection::over(socket(to)?))
     }
 
-    /// A connection over something that is connected.
+    /// Wraps a stream that is already connected.
     pub(crate) fn over(stream: impl Duplex + 'static) -> Connection {
         Connection { reader: BufReader::new(Box::new(stream)) }
     }
 
-    /// Sends as much as the node takes; it may refuse the rest, which is what the row is about.
+    /// Sends `bytes` and ignores write errors, because the node may close the connection on bad input.
     pub(crate) fn send(&mut self, bytes: &[u8]) {
         let _ = self.reader.get_mut().write_all(bytes);
     }
 
-    /// The next answer; nothing if the node closed the connection instead.
+    /// Reads the next response; `None` if the node closed the connection instead.
     pub(crate) fn answer(&mut self) -> Option<Answer> {
         let status = self.line()?.split(' ').nth(1)?.parse().ok()?;
         let mut headers = Vec::new();
@@ -94,10 +94,10 @@ pub(crate) fn socket(to: SocketAddr) -> io::Result<TcpStream> {
     Ok(stream)
 }
 
-/// What a read brought; nothing if the connection is gone. Silence is neither, and fails the row.
+/// The result of a read; `None` if the connection ended. Panics if the read timed out.
 fn heard<T>(read: io::Result<T>) -> Option<T> {
     let silent = |error: &io::Error| matches!(error.kind(), io::ErrorKind::WouldBlock | io::ErrorKind::TimedOut);
-    assert!(!read.as_ref().is_err_and(silent), "the node said nothing for {PATIENCE:?} and kept the connection");
+    assert!(!read.as_ref().is_err_and(silent), "the node sent nothing for {PATIENCE:?} and kept the connection open");
     read.ok()
 }
 
@@ -113,7 +113,7 @@ pub(crate) fn fetch(to: SocketAddr, path: &str) -> Option<Answer> {
     exchange(to, format!("GET {path} HTTP/1.1\r\nHost: t\r\nConnection: close\r\n\r\n").as_bytes())
 }
 
-/// What a WebSocket server sends.
+/// A WebSocket frame from the server.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Frame {
     Text(String),
@@ -138,23 +138,23 @@ impl Frame {
 /// A WebSocket after its handshake.
 pub(crate) struct WebSocket {
     connection: Connection,
-    /// What the last close frame said beside its code.
+    /// The reason text of the last close frame.
     pub(crate) last_words: String,
 }
 
 impl WebSocket {
-    /// Asks for a WebSocket at the Engine.IO path; the answer if it is not 101.
+    /// Opens a WebSocket at the Engine.IO path. The error is the response if its status is not 101.
     pub(crate) fn open(to: SocketAddr, query: &str) -> Result<WebSocket, Option<Answer>> {
         WebSocket::over(Connection::open(to), query)
     }
 
-    /// The same on a connection that is there.
+    /// Like `open`, on an existing connection.
     pub(crate) fn over(mut connection: Connection, query: &str) -> Result<WebSocket, Option<Answer>> {
         connection.send(&upgrade(query, &[]));
         WebSocket::upgraded(connection)
     }
 
-    /// What becomes of a connection on which it was asked for.
+    /// Reads the response to an upgrade request that was already sent on `connection`.
     pub(crate) fn upgraded(mut connection: Connection) -> Result<WebSocket, Option<Answer>> {
         match connection.answer() {
             Some(answer) if answer.status == 101 => Ok(WebSocket { connection, last_words: String::new() }),
@@ -162,12 +162,12 @@ impl WebSocket {
         }
     }
 
-    /// A new Engine.IO session by WebSocket; its sid.
+    /// Opens an Engine.IO session over WebSocket, and returns it with its session id.
     pub(crate) fn session(to: SocketAddr) -> (WebSocket, String) {
         WebSocket::session_over(Connection::open(to))
     }
 
-    /// The same on a connection that is there.
+    /// Like `session`, on an existing connection.
     pub(crate) fn session_over(connection: Connection) -> (WebSocket, String) {
         let mut socket = WebSocket::over(connection, FRESH_WEBSOCKET).expect("a WebSocket");
         match socket.next() {
@@ -184,7 +184,7 @@ impl WebSocket {
         WebSocket::connected_over(Connection::open(to))
     }
 
-    /// The same on a connection that is there.
+    /// Like `connected`, on an existing connection.
     pub(crate) fn connected_over(connection: Connection) -> WebSocket {
         let (mut socket, _) = WebSocket::session_over(connection);
         socket.text("40");
@@ -202,7 +202,7 @@ impl WebSocket {
         self.connection.send(bytes);
     }
 
-    /// Whether the node's system takes these bytes: not once the node has let go of the socket.
+    /// Writes `bytes` and returns whether that succeeded. Writes fail once the node has closed the socket.
     pub(crate) fn takes(&mut self, bytes: &[u8]) -> bool {
         self.connection.reader.get_mut().write_all(bytes).is_ok()
     }
@@ -212,7 +212,7 @@ impl WebSocket {
         self.read().unwrap_or(Frame::End)
     }
 
-    /// The next frame that is no heartbeat; heartbeats are answered.
+    /// The next frame that is not a heartbeat. Pings are answered.
     pub(crate) fn packet(&mut self) -> Frame {
         for _ in 0..HEARTBEATS_MAX {
             match self.next() {
@@ -220,10 +220,10 @@ impl WebSocket {
                 other => return other,
             }
         }
-        panic!("the node said nothing but {HEARTBEATS_MAX} heartbeats");
+        panic!("the node sent only {HEARTBEATS_MAX} heartbeats");
     }
 
-    /// Emits an event in `/` and waits for its ack; what comes before it is passed over.
+    /// Emits an event in `/` and returns its ack, skipping other text packets.
     pub(crate) fn ask(&mut self, event: &str, argument: &str) -> String {
         self.text(&format!(r#"420["{event}",{argument}]"#));
         loop {
@@ -314,7 +314,7 @@ pub(crate) fn post(query: &str, body: &[u8]) -> Vec<u8> {
     [head.as_bytes(), body].concat()
 }
 
-/// A new polling session: the query that names it.
+/// Opens a polling session and returns the query string for its requests.
 pub(crate) fn polling(to: SocketAddr) -> String {
     let answer = exchange(to, &get("EIO=4&transport=polling")).expect("an open packet");
     assert_eq!(answer.status, 200, "{answer:?}");

@@ -1,13 +1,13 @@
-//! Rules about manifests: which crate may depend on which, and that every crate takes the workspace's lints.
+//! Rules for Cargo manifests: the allowed dependencies between crates, and that every crate uses the workspace's lints.
 //!
-//! Invariant: directions are read from `[dependencies]` and `[build-dependencies]`; tests may use what they like.
+//! Invariant: only `[dependencies]` and `[build-dependencies]` are checked; tests may depend on anything.
 
 use super::{File, Finding};
 use anyhow::{Context, Result};
 use toml::Table;
 
-/// What a crate may not depend on. The first three know nothing of each other, `node` composes them; `protocol` has no
-/// runtime and no socket in its manifest, which proves that it does no IO.
+/// The dependencies that each crate must not have. `protocol`, `mesh` and `persistence` are independent, and `node`
+/// composes them. `protocol` has no runtime or socket dependency, which ensures that it does no I/O.
 const FORBIDDEN: [(&str, &[&str]); 6] = [
     (
         "protocol",
@@ -29,11 +29,11 @@ const FORBIDDEN: [(&str, &[&str]); 6] = [
     ("persistence", &["protocol", "mesh", "node", "loadtest", "quinn", "hyper", "axum"]),
     ("loadtest", &["mesh", "persistence", "node"]),
     ("localset", &["mesh", "persistence", "node", "loadtest"]),
-    // It may speak the wire (`protocol`, as the load generator does), and runs the rest as programs.
+    // xtask may use `protocol` to act as a client. It runs the other crates as programs.
     ("xtask", &["mesh", "persistence", "node", "loadtest"]),
 ];
 
-/// Every manifest of a workspace member.
+/// Checks the manifest of every workspace member.
 pub(super) fn check(files: &[File]) -> Result<Vec<Finding>> {
     let mut findings = Vec::new();
     for member in members(files)? {

@@ -7,8 +7,8 @@ use super::{File, Finding, production::within};
 /// Lines of production code that a file may have. Comments and blank lines do not count.
 const LINES_MAX: usize = 350;
 
-/// Crates that only one place may name in code, so that replacing them touches one place. The folder named `x/` stands for
-/// `x.rs` and everything below `x/`.
+/// Crates that only one module may use, so that they are easy to replace. A path `x` covers `x.rs` and everything below
+/// `x/`.
 const CONFINED: [(&str, &str); 2] = [("hashring", "mesh/src/ring"), ("bincode", "mesh/src/wire")];
 
 /// A file opens with its module doc.
@@ -24,7 +24,7 @@ pub(super) fn length(file: &File) -> Option<Finding> {
     (lines > LINES_MAX).then(|| Finding::of(&file.path, what))
 }
 
-/// Crates that are confined to a place: hashring, bincode, and sled to whichever single file holds it.
+/// Checks that hashring and bincode are used only in their modules, and sled in only one file.
 pub(super) fn confined(files: &[File]) -> Vec<Finding> {
     let mut findings = Vec::new();
     for (name, place) in CONFINED {
@@ -40,7 +40,7 @@ pub(super) fn confined(files: &[File]) -> Vec<Finding> {
     findings
 }
 
-/// Files whose shipped code, not its comments, names the crate.
+/// The files whose production code, excluding comments, uses the crate.
 fn naming<'a>(files: &'a [File], name: &'a str) -> impl Iterator<Item = &'a File> {
     let path = format!("{name}::");
     files.iter().filter(move |file| file.text.match_indices(&path).any(|(at, _)| starts_a_path(&file.text, at)))

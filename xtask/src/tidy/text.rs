@@ -1,22 +1,22 @@
-//! Rules about every text file: nothing unfinished, nothing that is true on one machine only.
+//! Rules for every text file: no markers of unfinished work, and no machine-specific paths or hosts.
 //!
-//! Invariant: generated lock files and the vendored client bundle are other people's text and are not judged.
+//! Invariant: generated lock files and the vendored client bundle are not checked.
 
 use super::Finding;
 
-/// Files whose content is not ours to word.
+/// Whether a file is generated or vendored.
 fn foreign(path: &str) -> bool {
     path.ends_with(".lock") || path.ends_with("package-lock.json") || path.starts_with("node/assets/client/")
 }
 
-/// Words that promise work. Written in two halves so that this file does not find itself.
+/// Markers of unfinished work. Each is split in two, so that this file does not match itself.
 const UNFINISHED: [(&str, &str); 5] =
     [("TO", "DO"), ("FIX", "ME"), ("XX", "X"), ("todo", "!("), ("unimplemented", "!(")];
 
-/// Path beginnings that exist on one machine only.
+/// Path prefixes that are specific to one machine.
 const MACHINE_PATHS: [(&str, &str); 4] = [("/wo", "rk/"), ("/ro", "ot/"), ("/ho", "me/"), ("/tm", "p/")];
 
-/// Hosts that package clients talk to; which of them is used is the machine's business.
+/// Package registry hosts. The choice of registry belongs in the machine's configuration.
 const HOSTS: [(&str, &str); 6] = [
     ("registry.npm", "js.org"),
     ("pypi", ".org"),
@@ -26,7 +26,7 @@ const HOSTS: [(&str, &str); 6] = [
     ("static.cra", "tes.io"),
 ];
 
-/// The rules that look at every line.
+/// Checks every line of a file.
 pub(super) fn check(path: &str, text: &str) -> Vec<Finding> {
     if foreign(path) {
         return Vec::new();
@@ -39,14 +39,14 @@ pub(super) fn check(path: &str, text: &str) -> Vec<Finding> {
                 findings.push(Finding::at(path, at, format!("`{word}`: {what}")));
             }
         };
-        look(&UNFINISHED, "finish it, or file it and say so in words", true);
-        look(&MACHINE_PATHS, "a path of one machine; derive it or take it as an argument", false);
+        look(&UNFINISHED, "finish the work, or describe the limitation in words", true);
+        look(&MACHINE_PATHS, "a machine-specific path; derive it or take it as an argument", false);
         look(&HOSTS, "a registry's host; leave it to the package client's own settings", false);
     }
     findings
 }
 
-/// Whether the word stands alone: letters next to it make it another word.
+/// Whether the line contains the word, not as part of a longer word.
 fn has_word(line: &str, word: &str) -> bool {
     let closed = word.ends_with(char::is_alphanumeric);
     line.match_indices(word).any(|(at, _)| {

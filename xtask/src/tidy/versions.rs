@@ -1,6 +1,6 @@
-//! The lock file against the floors of `xtask/min-versions.toml`: a version with a published flaw cannot come back unseen.
+//! Checks the lock file against `xtask/min-versions.toml`, so that a version with a known flaw cannot return unnoticed.
 //!
-//! Invariant: every version of a named crate in the lock file is judged, since two can be there at once.
+//! Invariant: every version of a listed crate is checked, because the lock file can contain several.
 
 use super::{File, Finding};
 use anyhow::{Context, Result, bail};
@@ -35,7 +35,7 @@ struct Package {
     version: String,
 }
 
-/// The lock file of the tree against the rules of the tree.
+/// Checks the tree's lock file against its version rules.
 pub(super) fn check(files: &[File]) -> Result<Vec<Finding>> {
     let text = |path: &str| files.iter().find(|file| file.path == path).with_context(|| format!("no {path}"));
     compare(&text(RULES)?.text, &text(LOCK)?.text)
@@ -56,7 +56,7 @@ fn compare(rules: &str, lock: &str) -> Result<Vec<Finding>> {
     Ok(findings)
 }
 
-/// What the version should have been, when it breaks the rule.
+/// The required version, if `version` violates the rule.
 fn broken(rule: &Rule, version: &str) -> Result<Option<String>> {
     match (&rule.min, &rule.exact) {
         (Some(min), None) => Ok((parts(version)? < parts(min)?).then(|| format!("at least {min}"))),

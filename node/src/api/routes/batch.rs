@@ -1,8 +1,9 @@
-//! `batch`: several calls in one request.
+//! `POST /api/batch`: several calls in one request.
 //!
-//! Invariants: each is answered in its place, by what it would answer alone or by its refusal; a call waits for those before
-//! it, except that publishes which follow each other are begun together, in their order: so they are published in it, and
-//! nobody waits for each of them.
+//! Invariants:
+//! - Each call's result or error is at the call's index, and is the same as for a separate request.
+//! - Calls run sequentially, except that consecutive publishes are pipelined: they start in order, and so are published
+//!   in order, without waiting for each other.
 
 use axum::body::Bytes;
 use futures_util::future::join_all;
@@ -17,7 +18,7 @@ use crate::api::{
     response::Written,
 };
 
-/// Calls in one batch.
+/// The maximum number of calls in one batch.
 const CALLS_MAX: usize = 1_000;
 
 #[derive(Deserialize, JsonSchema)]
@@ -25,7 +26,7 @@ const CALLS_MAX: usize = 1_000;
 pub(super) struct One {
     /// The name of a call: `publish`, `emit`, `join`, …
     method: String,
-    /// What the call has as its body, or in its path and query.
+    /// The parameters that the call otherwise takes in its body, or in its path and query.
     #[serde(default)]
     #[schemars(with = "Option<serde_json::Map<String, serde_json::Value>>")]
     params: Option<Box<RawValue>>,
@@ -64,6 +65,8 @@ async fn make(caller: &Caller, One { method, params }: &One) -> Result<Box<RawVa
     let params = params.as_ref().map_or_else(Bytes::new, |params| Bytes::copy_from_slice(params.get().as_bytes()));
     match call.make(caller.clone(), Given::Json(params)).await? {
         Written::Json(json) => serde_json::from_slice(&json).map_err(|error| Refusal::bad_request(error.to_string())),
-        Written::Lines(_) => Err(Refusal::bad_request(format!("{method} has no end, and cannot stand in a batch"))),
+        Written::Lines(_) => {
+            Err(Refusal::bad_request(format!("{method} streams its response and cannot be part of a batch")))
+        }
     }
 }

@@ -1,4 +1,4 @@
-//! Tests of the table, and of calls that a gateway without a node around it answers.
+//! Tests of the endpoint table, and of calls served by a standalone gateway.
 
 use std::{collections::BTreeSet, fs};
 
@@ -26,7 +26,7 @@ async fn ask(state: &State, method: &Method, path: &str, key: &str, body: String
     (head.status, serde_json::from_slice(&body.collect().await.unwrap().to_bytes()).unwrap())
 }
 
-/// Publishes while a gateway with one shard does its work.
+/// Sends a publish request while driving a single-shard gateway.
 async fn published(body: Value) -> (StatusCode, Value) {
     let (mut gateway, mut inbox) = gateway_with_inbox("limits.json_depth = 8", NoHandler).unwrap();
     let state = State { node: Node::new(gateway.env().context.clone()), ..state(true) };
@@ -40,7 +40,7 @@ async fn published(body: Value) -> (StatusCode, Value) {
     };
     tokio::select! {
         answer = ask(&state, &Method::POST, "/api/publish", "", body.to_string()) => answer,
-        () = work => unreachable!("it never ends"),
+        () = work => unreachable!("the gateway loop never ends"),
     }
 }
 
@@ -58,12 +58,12 @@ async fn every_call_is_for_its_role_and_those_above_it() {
     for call in CALLS {
         let path = call.path.replace("{room}", "a");
         assert_eq!(ask(&state, &call.method, &path, "none", String::new()).await.0, StatusCode::UNAUTHORIZED, "{path}");
-        // By the order above, and not by `Role::includes`, which is what is tested.
+        // Use the order of `roles` instead of `Role::includes`, which is under test.
         for role in roles.into_iter().take_while(|role| *role != call.role) {
             let (status, body) = ask(&state, &call.method, &path, &key(role), String::new()).await;
             assert_eq!((status, &body["code"]), (StatusCode::FORBIDDEN, &json!("forbidden")), "{path}");
         }
-        // What is wrong is told to those who may call, before anything is done.
+        // An authorized caller with invalid parameters gets an error before the call has any effect.
         let (method, path) = (&call.method, if call.has_body() { path } else { format!("{path}?nonsense=1") });
         let (status, body) = ask(&state, method, &path, &key(call.role), "{\"nonsense\":1}".to_owned()).await;
         assert_eq!((status, &body["code"]), (StatusCode::BAD_REQUEST, &json!("bad_request")), "{path}");
@@ -85,8 +85,8 @@ async fn a_publish_is_answered_with_its_place_in_each_room() {
 async fn what_is_wrong_with_a_call_is_said() {
     for (body, message) in [
         (json!({"rom": "a", "event": "x"}), "unknown field `rom`: did you mean `room`?"),
-        (json!({"rooms": [], "event": "x"}), "rooms: names none; without it everybody in the namespace is meant"),
-        (json!({"namespace": "chat", "event": "x"}), "namespace: begins with a slash"),
+        (json!({"rooms": [], "event": "x"}), "rooms: must not be empty; omit it to publish to the whole namespace"),
+        (json!({"namespace": "chat", "event": "x"}), "namespace: must begin with a slash"),
         (json!({"room": "a", "event": "x", "args": [[[[[[[[[[]]]]]]]]]]}), "nested deeper than limits.json_depth"),
         (json!({"room": "a", "event": "disconnect"}), "the event's name is reserved"),
     ] {

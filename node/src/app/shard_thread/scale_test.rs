@@ -1,7 +1,8 @@
-//! More WebSockets than a process may have sockets: what an idle one costs, what its heartbeats cost, and what a delivery does not.
+//! Scale tests with more WebSockets than a process can open: the cost of an idle connection, a heartbeat and a
+//! delivery.
 //!
-//! The shard, its turns, the task that reads each client and every frame are the real ones; only the sockets are byte streams in memory.
-//! A million, for a minute and a half:
+//! The shard, its turns, the reader tasks and the frames are real; only the sockets are in-memory streams. To run a
+//! million connections, which takes a minute and a half:
 //!
 //! `CROWD=1000000 cargo test --release -p node --lib a_crowd -- --nocapture`
 
@@ -24,29 +25,29 @@ use crate::{
 };
 
 const UNLIMITED: &str = "limits.per_ip = 0\nlimits.per_ip_rate = 0\nlimits.connections = 1000000";
-/// The frame of a pong, with a mask that changes nothing.
+/// A pong frame with an all-zero mask.
 const PONG: &[u8] = b"\x81\x81\0\0\0\x003";
 
-/// That of the program, counted.
+/// The production allocator, wrapped to count allocated bytes.
 #[cfg(feature = "jemalloc")]
 #[global_allocator]
 static ALLOCATOR: cap::Cap<tikv_jemallocator::Jemalloc> = cap::Cap::new(tikv_jemallocator::Jemalloc, usize::MAX);
 
-/// What all clients together have seen.
+/// Counters summed over all clients.
 #[derive(Debug, Default)]
 struct Seen {
     acks: AtomicUsize,
     pings: AtomicUsize,
     events: AtomicUsize,
-    /// How often a task looked whether its client said something.
+    /// How often a reader task polled its client for input.
     looks: AtomicUsize,
 }
 
-/// A client that answers heartbeats. It is in the same process, and counted with the server.
+/// A client that replies to heartbeats. It runs in the same process, so its cost is included in the server's.
 #[derive(Debug)]
 struct Client {
     seen: Arc<Seen>,
-    /// What it said and was not read, and who waits for that.
+    /// The bytes that the server has not read yet, and the waker of the reader task.
     said: Mutex<(Vec<u8>, Option<Waker>)>,
 }
 
@@ -71,7 +72,7 @@ impl Stream for Client {
                     self.seen.acks.fetch_add(1, Ordering::Relaxed);
                 }
                 [b'0', ..] | [b'4', b'0', ..] => {}
-                other => panic!("a client was told {}", String::from_utf8_lossy(other)),
+                other => panic!("a client received an unexpected packet: {}", String::from_utf8_lossy(other)),
             }
             bytes = &bytes[length..];
         }
@@ -100,20 +101,20 @@ struct Crowd {
 }
 
 impl Crowd {
-    /// Runs a shard of these settings for as long as the story takes.
+    /// Runs a shard with these settings until `scenario` completes.
     fn run(settings: &str, story: impl AsyncFnOnce(&Crowd)) {
         let runtime = runtime::single_threaded().unwrap();
         LocalSet::new().block_on(&runtime, async {
             let (context, slots, _inbox) = parts_alone(&format!("{UNLIMITED}\n{settings}"), NoHandler).unwrap();
             let crowd = Crowd { shard: Shard::new(0, context, slots, CancellationToken::new()), seen: Arc::default() };
             tokio::select! {
-                () = turns(&crowd.shard) => unreachable!("nobody ends it"),
+                () = turns(&crowd.shard) => unreachable!("the shard is never cancelled"),
                 () = story(&crowd) => {}
             }
         });
     }
 
-    /// Another client, which joins this room.
+    /// Connects another client, which joins this room.
     fn enter(&self, room: usize) -> Arc<Client> {
         let client = Arc::new(Client { seen: self.seen.clone(), said: Mutex::default() });
         client.say(&frames(&["40", &format!(r#"420["room:join",{{"room":"r{room}"}}]"#)]));
@@ -146,7 +147,8 @@ fn thread_time() -> Duration {
 #[test]
 fn a_crowd_that_says_nothing_stays() {
     const ROOM_MEMBERS: usize = 10;
-    /// They come in so many groups within one interval, so that their heartbeats are spread as in life.
+    /// Clients connect in this many groups over one ping interval, so that their heartbeats are spread out as in
+    /// production.
     const GROUPS: u32 = 100;
     let (count, interval) = match std::env::var("CROWD") {
         Ok(count) => (count.parse().unwrap(), Duration::from_secs(25)),
@@ -162,7 +164,7 @@ fn a_crowd_that_says_nothing_stays() {
         until(&crowd.seen.acks, count).await;
         let (pings, time) = (crowd.seen.pings.load(Ordering::Relaxed), thread_time());
         sleep(2 * interval).await;
-        // Only who answered is asked again.
+        // A client is pinged again only after it has replied.
         until(&crowd.seen.pings, pings + 2 * count).await;
         let (pings, time) = (crowd.seen.pings.load(Ordering::Relaxed) - pings, thread_time() - time);
         let bytes = crate::state::memory::resident().unwrap().saturating_sub(before);
@@ -195,9 +197,10 @@ fn a_delivery_allocates_nothing_and_wakes_nobody() {
             until(&seen.events, round * MEMBERS).await;
             costs.push((allocated() - before.0, seen.looks.load(Ordering::Relaxed) - before.1));
         }
-        // The first fills what is kept for good, and other threads may allocate meanwhile. The smallest allocation has eight bytes.
+        // Take the minimum: the first round fills long-lived buffers, and other threads may allocate meanwhile. The
+        // smallest allocation is eight bytes.
         let (bytes, looks) = costs.iter().min().unwrap();
-        println!("bytes allocated, and tasks that looked, for {MEMBERS} deliveries: {costs:?}");
+        println!("bytes allocated and reader polls for {MEMBERS} deliveries: {costs:?}");
         assert!(*bytes < 2 * MEMBERS && *looks <= 2, "{costs:?}");
     });
 }

@@ -54,9 +54,9 @@ pub(super) type Inboxes = Vec<mailbox::Receiver<Message>>;
 #[derive(Clone)]
 pub(in crate::app) struct Services {
     pub(in crate::app) port: Arc<ClientPort>,
-    /// Who may use the HTTP API.
+    /// The keys that authorize HTTP API calls.
     pub(in crate::app) api_keys: Arc<Keys>,
-    /// Who looks by the Admin UI.
+    /// The connected Admin UI clients.
     pub(in crate::app) visits: Arc<Visits>,
     pub(in crate::app) webhooks: Option<Arc<Webhooks>>,
     /// Moves connections to other nodes.
@@ -77,7 +77,7 @@ pub(super) fn assemble(
         Some(keys) => SidKeys::new(keys),
         None => {
             let mut random = [0; 32];
-            getrandom::fill(&mut random).context("the system has no randomness")?;
+            getrandom::fill(&mut random).context("cannot read random bytes from the system")?;
             SidKeys::alone(&random)
         }
     };
@@ -128,7 +128,7 @@ fn tls(config: &Config, metrics: &Metrics) -> anyhow::Result<Option<Tls>> {
     Ok(Some(tls))
 }
 
-/// What the node knows of deleted histories.
+/// Loads the tombstones of deleted histories.
 fn forgotten(store: &Store) -> Forgotten {
     match store.kind {
         StoreKind::Sled => Forgotten::read(&store.dir),

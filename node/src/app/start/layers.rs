@@ -1,5 +1,5 @@
-//! The handlers that a node asks, one around the other, from the inside: the embedding program, the backend, the built-in events,
-//! and the Admin UI, which shares its namespace with nobody.
+//! Builds the chain of handlers. From the innermost: the embedding program, the backend hooks, the built-in events, and
+//! the Admin UI, which has its namespace to itself.
 
 use std::{collections::HashSet, sync::Arc};
 
@@ -19,20 +19,20 @@ use crate::{
     util::names::Names,
 };
 
-/// See the module.
+/// The handler chain and the state that its layers share with the node.
 pub(super) struct Layers {
-    /// The outermost.
+    /// The outermost handler.
     pub(super) handler: Arc<dyn Handler>,
-    /// The headers of a connection's first request that somebody wants to know.
+    /// The handshake headers that a handler, the backend or authentication needs.
     pub(super) headers: Vec<HeaderName>,
-    /// Who may use the HTTP API and the Admin UI.
+    /// The keys for the HTTP API and the Admin UI.
     pub(super) api_keys: Arc<Keys>,
-    /// Who looks by the latter.
+    /// The connected Admin UI clients.
     pub(super) visits: Arc<Visits>,
 }
 
 impl Layers {
-    /// Puts them around the program; `asked` is the backend, if it is asked something.
+    /// Wraps the program's handler in the other layers. `hooks` is the backend, if any hook is configured.
     pub(super) fn around(
         program: Arc<dyn Handler>,
         asked: Option<Arc<Backend>>,
@@ -52,7 +52,7 @@ impl Layers {
         }
         let headers = handler.headers().iter().copied().chain(config.backend.headers.iter().map(String::as_str));
         let headers: Result<HashSet<HeaderName>, _> = headers.map(str::parse).collect();
-        let mut headers = headers.context("the program asks for a header whose name is none")?;
+        let mut headers = headers.context("invalid header name in `Handler::headers` or `backend.headers`")?;
         headers.extend(gate.headers());
         Ok(Layers { handler, headers: headers.into_iter().collect(), api_keys, visits })
     }

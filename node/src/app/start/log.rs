@@ -1,6 +1,6 @@
-//! Where the log goes, and what changes how much of it is written.
+//! Sets up logging, with a filter that can be changed at runtime.
 //!
-//! Invariant: one event is one line, and no field can send control sequences to the terminal.
+//! Invariant: each event is one line, and no field can send control sequences to the terminal.
 
 use std::{fmt, io::IsTerminal};
 
@@ -18,9 +18,9 @@ use crate::{
     util::terminal::needs_escape,
 };
 
-/// Writes logs to standard error, for people on a terminal and for machines if asked.
+/// Starts logging to standard error, as text or JSON.
 ///
-/// Returns what sets another filter.
+/// Returns a function that replaces the log filter.
 pub(in crate::app) fn log(log: &Log) -> anyhow::Result<SetFilter> {
     let filter = EnvFilter::try_new(&log.filter).context("log.filter is not a filter")?;
     let builder = tracing_subscriber::fmt().with_env_filter(filter).with_writer(std::io::stderr);

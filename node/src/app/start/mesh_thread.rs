@@ -1,7 +1,9 @@
-//! The mesh's thread: its own runtime, so that client load never starves gossip and links.
+//! The mesh thread. It has its own runtime, so that client load never starves gossip and links.
 //!
-//! Invariants: bound before it is run, so that a taken port is an error of the start; `ended` is cancelled when the thread
-//! ends for whatever reason (another process with this node's name, for one), and the node then stops.
+//! Invariants:
+//! - The mesh is bound before it runs, so that a port in use is a startup error.
+//! - `ended` is cancelled when the thread exits for any reason, such as another process using this node's name. The
+//!   node then stops.
 
 use std::{
     sync::{Arc, mpsc},
@@ -21,19 +23,19 @@ use crate::{
     util::{clock, runtime},
 };
 
-/// How often the thread shows that it lives.
+/// How often the thread sends a heartbeat.
 const BEAT: Duration = Duration::from_secs(1);
 
-/// The thread, bound and waiting for whom to tell.
+/// A mesh thread that is bound and waits for the node's context.
 pub(super) struct MeshThread {
     context: mpsc::Sender<(Arc<Context>, Peers)>,
     thread: JoinHandle<anyhow::Result<()>>,
 }
 
 impl MeshThread {
-    /// Lets it run for the node of `context`.
+    /// Passes the node's context to the thread, which starts the mesh.
     pub(super) fn run(self, context: Arc<Context>, peers: Peers) -> JoinHandle<anyhow::Result<()>> {
-        // If the thread is gone its error is found when it is joined.
+        // If the thread has exited, joining it returns its error.
         let _ = self.context.send((context, peers));
         self.thread
     }
@@ -61,7 +63,7 @@ pub(super) fn bind(
         let runtime = runtime::single_threaded()?;
         LocalSet::new().block_on(&runtime, async move {
             let driver = mesh::bind(settings)?;
-            // Both ends live on the starting thread; if it is gone there is no node to run for.
+            // The receiver is on the starting thread. If it is gone, startup was aborted.
             let _ = bound.send(driver.handle());
             match contexts.recv() {
                 Ok((context, peers)) => run(driver, context, peers, end).await,
@@ -74,9 +76,9 @@ pub(super) fn bind(
         Err(_) => match thread.join() {
             Ok(result) => {
                 result.with_context(|| format!("the mesh could not be bound to {}", cluster.mesh_listen))?;
-                anyhow::bail!("the mesh thread ended before it began")
+                anyhow::bail!("the mesh thread exited during startup")
             }
-            Err(_) => anyhow::bail!("the mesh thread ended by a panic"),
+            Err(_) => anyhow::bail!("the mesh thread panicked"),
         },
     }
 }

@@ -36,7 +36,7 @@ pub(super) fn restore(context: &Context, opened: &Opened, shard: u8) -> anyhow::
 fn config(context: &Context, shard: u8) -> anyhow::Result<slot::Config> {
     let shards = u8::try_from(context.shards.len()).unwrap_or(u8::MAX);
     let mut seed = [0; 8];
-    getrandom::fill(&mut seed).context("the system has no randomness")?;
+    getrandom::fill(&mut seed).context("cannot read random bytes from the system")?;
     let settings = context.settings();
     let (history, cluster) = (&settings.config.store.history, &settings.config.cluster);
     let limits = slot::Limits {
@@ -61,8 +61,8 @@ fn config(context: &Context, shard: u8) -> anyhow::Result<slot::Config> {
     })
 }
 
-/// Where new lineages count on from. A disk that cannot be read yet may hold any number: then from the microseconds of the
-/// clock, which no slot's counter reaches, and which stay below 2^53 until the year 2255.
+/// The offset per slot from which new epochs continue. If the disk cannot be read yet, it may hold any offset, so the
+/// clock in microseconds is used. No slot's counter reaches that value, and it stays below 2^53 until the year 2255.
 fn heads(opened: &Opened) -> BTreeMap<u16, u64> {
     let unknown = || (0..SLOTS).map(|slot| (slot, clock::wall_ms().saturating_mul(1_000))).collect();
     opened.heads.clone().unwrap_or_else(unknown)

@@ -1,4 +1,4 @@
-//! Tests of the file of history: what is written is read again, and what is not that is told with its reason.
+//! Tests of the history file format: round trips, and the error for each kind of invalid file.
 
 use bytestring::ByteString;
 use mesh::{NodeId, room::RoomKey, wire::message::Origin};
@@ -82,7 +82,7 @@ fn end(slots: u64, messages: u64) -> String {
     text(&Line::End(Totals { slots, messages }))
 }
 
-/// Reads lines; the number of the first that is refused, and why.
+/// Validates the lines. An error holds the number of the first refused line and the reason.
 fn read(lines: &[String]) -> Result<(usize, Totals), (usize, String)> {
     let mut reading = Reading::default();
     for (at, line) in lines.iter().enumerate() {
@@ -112,18 +112,18 @@ fn what_is_no_whole_file_is_refused_with_its_line_and_reason() {
         (vec![header(), "{}".to_owned()], 2, "none of header"),
         (vec![header(), "[]".to_owned()], 2, "none of header"),
         (vec![header(), text(&lobby(1))[..90].to_owned()], 2, "cannot be read"),
-        (vec![header(), broken(&lobby(1), "\"IAEA", "\"IAEB")], 2, "does not have its sum"),
+        (vec![header(), broken(&lobby(1), "\"IAEA", "\"IAEB")], 2, "does not match its checksum"),
         (vec![header(), broken(&lobby(1), "\"frame\":\"", "\"frame\":\"*")], 2, "no base64"),
         (vec![header(), broken(&lobby(1), "\"offset\":1", "\"offset\":2")], 2, "another room, offset"),
         (vec![header(), broken(&lobby(1), "\"lobby\"", "\"lounge\"")], 2, "another room, offset"),
         (vec![header(), text(&lobby(2)), text(&lobby(2))], 3, "the line before it in this room had 2"),
         (vec![header(), text(&lobby(2)), text(&lobby(1))], 3, "has offset 1"),
-        (vec![header(), text(&state()), text(&state())], 3, "again"),
+        (vec![header(), text(&state()), text(&state())], 3, "repeats the state"),
         (vec![header(), r#"{"slot":4096,"state":""}"#.to_owned()], 2, "slot below 4096"),
-        (vec![header(), r#"{"slot":1,"state":"AAAA"}"#.to_owned()], 2, "state that is none"),
-        (vec![header(), text(&lobby(1)), end(0, 2)], 3, "but 1 and 0 were before it"),
-        (vec![header(), end(0, 0), text(&lobby(1))], 3, "behind the end line"),
-        (vec![header(), end(0, 0), end(0, 0)], 3, "behind the end line"),
+        (vec![header(), r#"{"slot":1,"state":"AAAA"}"#.to_owned()], 2, "invalid slot state"),
+        (vec![header(), text(&lobby(1)), end(0, 2)], 3, "but the file has 1 and 0"),
+        (vec![header(), end(0, 0), text(&lobby(1))], 3, "after the end line"),
+        (vec![header(), end(0, 0), end(0, 0)], 3, "after the end line"),
     ];
     for (lines, number, reason) in cases {
         let refused = read(&lines).unwrap_err();
@@ -141,7 +141,7 @@ fn a_message_of_a_room_in_the_wrong_slot_or_without_place_is_refused() {
     for frame in wrong {
         let body = frame.encode();
         let line = json!({ "frame": STANDARD.encode(&body), "sum": sum(&body) }).to_string();
-        assert!(Line::read(&line).unwrap_err().contains("no history keeps"), "{line}");
+        assert!(Line::read(&line).unwrap_err().contains("not valid in stored history"), "{line}");
     }
 }
 

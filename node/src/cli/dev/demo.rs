@@ -1,10 +1,10 @@
-//! The demo's own port: its page, the state of the cluster, and the order to kill a node.
+//! The demo's HTTP server: its page, the cluster status, and the request to kill a node.
 //!
 //! Invariants:
-//! - On the loopback address only, in the supervisor of `starling dev` only.
-//! - Whoever asks must name this port as its `Host` exactly: a site that points its own name at us is refused.
-//! - An order must come from this page: `Origin` exactly, and the token that this run wrote into the page, which other sites
-//!   cannot read. There is no CORS header, so that a browser does not even ask in their name.
+//! - It listens on loopback only, and runs only in the supervisor of `starling dev`.
+//! - The `Host` header must name this port exactly, which defeats DNS rebinding.
+//! - A kill request must come from the demo page. It needs the exact `Origin` and this run's token, which other sites
+//!   cannot read from the page. No CORS header is sent, so browsers do not send the request for other sites.
 
 use std::sync::Arc;
 
@@ -25,16 +25,16 @@ use super::plan::{Plan, secret};
 use super::view::{self, Heard};
 use crate::{cli::complain, util::clock};
 
-/// The header that carries the token of an order.
+/// The header that carries the CSRF token of a kill request.
 const TOKEN: &str = "x-starling-demo";
 
-/// Where the page has its token.
+/// The placeholder for the token in the page.
 const TOKEN_PLACE: &str = "data-token=\"\"";
 
 const SCRIPT: &str = "text/javascript; charset=utf-8";
 const STYLE: &str = "text/css; charset=utf-8";
 
-/// What the page loads; the client is the file that every node serves too.
+/// The page's assets. The Socket.IO client is the same file that every node serves.
 const FILES: [(&str, &str, &[u8]); 12] = [
     ("/app.js", SCRIPT, include_bytes!("../../../assets/dev/app.js")),
     ("/bots.js", SCRIPT, include_bytes!("../../../assets/dev/bots.js")),
@@ -50,7 +50,7 @@ const FILES: [(&str, &str, &[u8]); 12] = [
     ("/socket.io.esm.min.js", SCRIPT, include_bytes!("../../../assets/client/socket.io.esm.min.js")),
 ];
 
-/// What requests are answered from.
+/// The shared state of the request handlers.
 struct Demo {
     plan: Arc<Plan>,
     nodes: Arc<Nodes>,
@@ -62,7 +62,7 @@ struct Demo {
     heard: watch::Receiver<Heard>,
 }
 
-/// Serves the demo as part of `services`. Returns whether it does: without it the nodes run all the same.
+/// Starts the demo server in `services`, and returns whether it started. The nodes run either way.
 pub(super) async fn serve(plan: &Arc<Plan>, nodes: &Arc<Nodes>, services: &mut JoinSet<()>) -> bool {
     let Some(port) = plan.demo_port() else { return false };
     match start(plan, nodes, port, services).await {
@@ -76,7 +76,7 @@ pub(super) async fn serve(plan: &Arc<Plan>, nodes: &Arc<Nodes>, services: &mut J
 
 async fn start(plan: &Arc<Plan>, nodes: &Arc<Nodes>, port: u16, services: &mut JoinSet<()>) -> anyhow::Result<()> {
     let listener = TcpListener::bind(("127.0.0.1", port)).await.with_context(|| format!("port {port}"))?;
-    // A room of this run's own: what was said in the last one is no part of this one.
+    // Each run uses a new room, so that it does not show the history of earlier runs.
     let room = format!("demo-{}", secret::<3>()?);
     let (sender, heard) = watch::channel(Heard::default());
     let wanted = Arc::new(Notify::new());
@@ -99,7 +99,7 @@ async fn start(plan: &Arc<Plan>, nodes: &Arc<Nodes>, port: u16, services: &mut J
     Ok(())
 }
 
-/// The page may load from here and connect to the nodes of this run, and to nothing else.
+/// The Content-Security-Policy: the page may load only from this port and connect only to this run's nodes.
 fn policy(plan: &Plan) -> anyhow::Result<HeaderValue> {
     let nodes = (0..plan.nodes).map(|index| plan.authority(index));
     let connect: String = nodes.map(|authority| format!(" http://{authority} ws://{authority}")).collect();
@@ -123,7 +123,7 @@ fn refuse(status: StatusCode, code: &'static str, message: &str) -> Response {
     (status, Json(json!({ "code": code, "message": message }))).into_response()
 }
 
-/// Lets through who asks for this very port, and orders of this very page.
+/// Refuses requests with a foreign `Host`, and state-changing requests that do not come from the demo page.
 async fn guard(Extract(demo): Extract<Arc<Demo>>, request: Request, next: Next) -> Response {
     let named = one(request.headers(), header::HOST).filter(|host| demo.hosts.iter().any(|own| own == host));
     let Some(host) = named.map(str::to_owned) else {
@@ -131,10 +131,10 @@ async fn guard(Extract(demo): Extract<Arc<Demo>>, request: Request, next: Next) 
     };
     let reading = request.method().is_safe();
     if !reading && one(request.headers(), header::ORIGIN) != Some(&format!("http://{host}")) {
-        return refuse(StatusCode::FORBIDDEN, "forbidden", "orders are taken from the demo page only: wrong Origin");
+        return refuse(StatusCode::FORBIDDEN, "forbidden", "only the demo page may send this request: wrong Origin");
     }
     if !reading && one(request.headers(), HeaderName::from_static(TOKEN)) != Some(&demo.token) {
-        return refuse(StatusCode::FORBIDDEN, "forbidden", "orders are taken from the demo page only: wrong token");
+        return refuse(StatusCode::FORBIDDEN, "forbidden", "only the demo page may send this request: wrong token");
     }
     let mut response = next.run(request).await;
     let mut set = |name: HeaderName, value: HeaderValue| response.headers_mut().insert(name, value);
@@ -146,7 +146,7 @@ async fn guard(Extract(demo): Extract<Arc<Demo>>, request: Request, next: Next) 
     response
 }
 
-/// The value of a header that stands there exactly once.
+/// The value of a header that occurs exactly once.
 fn one(headers: &HeaderMap, name: HeaderName) -> Option<&str> {
     let mut values = headers.get_all(name).iter();
     let value = values.next().filter(|_| values.next().is_none())?;

@@ -1,9 +1,9 @@
-//! The processes of `starling dev` as the supervisor knows them, and the decision which of them may be killed.
+//! The supervisor's view of the `starling dev` processes, and the rule for which may be killed.
 //!
 //! Invariants:
-//! - One at a time: a node is killed only while every node serves. Decided and noted under one lock, so that two who ask at
-//!   once cannot take two nodes.
-//! - Nothing here touches a process: the task that attends it does, when it is told.
+//! - A node is killed only while every node is serving. The check and the update share one lock, so concurrent requests
+//!   cannot kill two nodes.
+//! - This module never signals a process. It notifies the task that supervises the process.
 
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
@@ -13,36 +13,36 @@ use tokio::sync::watch;
 
 use super::plan::Plan;
 
-/// How long a killed node stays away: long enough that its clients and the cluster have settled without it.
+/// How long a killed node stays down: long enough for its clients and the cluster to settle without it.
 pub(super) const ABSENCE: Duration = Duration::from_secs(4);
 
-/// How a process is.
+/// The lifecycle state of a node's process.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "lowercase")]
 pub(super) enum State {
     /// Started and not yet ready.
     Starting,
-    /// It said that it is ready.
+    /// The node reported ready.
     Serving,
-    /// Killed for the demo; it starts again.
+    /// Killed by the demo, and about to be restarted.
     Killed,
-    /// It ended by itself or was stopped, and stays so.
+    /// Exited or stopped, and not restarted.
     Ended,
 }
 
-/// One process.
+/// The state of one node's process.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Process {
     pub(super) state: State,
-    /// Its id while it runs.
+    /// The process id while it runs.
     pub(super) pid: Option<u32>,
-    /// How often the demo killed it.
+    /// How many times the demo has killed this node.
     pub(super) kills: u32,
-    /// When it is started again, while it is killed.
+    /// When a killed node is restarted.
     pub(super) back_at: Option<Instant>,
 }
 
-/// Why a node is not killed; nothing has happened.
+/// Why a kill request is refused.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub(super) enum Refusal {
     #[error("there is no node {0:?}")]
@@ -51,13 +51,13 @@ pub(super) enum Refusal {
     Busy(String),
 }
 
-/// All processes. Tasks share it.
+/// The state of all processes, shared between tasks.
 #[derive(Debug)]
 pub(super) struct Nodes {
     processes: Mutex<Vec<Process>>,
-    /// Counts kills, by node: what the task that attends it waits for.
+    /// Per node, a kill counter that its supervising task watches.
     kills: Vec<watch::Sender<u32>>,
-    /// Counts changes of state.
+    /// Counts state changes.
     changes: watch::Sender<u64>,
 }
 
@@ -71,7 +71,7 @@ impl Nodes {
         }
     }
 
-    /// Lets the node of this name be killed, if that is fair. Answers its process as it was.
+    /// Requests that the named node be killed, if all nodes are serving. Returns the previous state of its process.
     pub(super) fn kill(&self, name: &str, now: Instant) -> Result<Process, Refusal> {
         let index = (0..).zip(&self.kills).map(|(index, _)| index).find(|index| Plan::name(*index) == name);
         let unknown = || Refusal::Unknown(name.chars().take(64).collect());
@@ -89,7 +89,7 @@ impl Nodes {
         Ok(before)
     }
 
-    /// Notes how the process of this node is.
+    /// Records the state of a node's process.
     pub(super) fn note(&self, index: u16, state: State, pid: Option<u32>) {
         let mut processes = self.lock();
         if let Some(process) = processes.get_mut(usize::from(index)) {
@@ -100,12 +100,12 @@ impl Nodes {
         self.changes.send_modify(|changes| *changes += 1);
     }
 
-    /// Resolves to how often the node was killed, each time that changes.
+    /// Subscribes to the kill counter of a node.
     pub(super) fn kills(&self, index: u16) -> watch::Receiver<u32> {
         self.kills[usize::from(index)].subscribe()
     }
 
-    /// All of them, in the order of their numbers.
+    /// All processes, by node index.
     pub(super) fn all(&self) -> Vec<Process> {
         self.lock().clone()
     }
@@ -114,11 +114,11 @@ impl Nodes {
         self.lock().get(usize::from(index)).map(|process| process.state)
     }
 
-    /// Returns when every node serves; never, if one ends before. Cancel safe.
+    /// Returns when every node is serving. Never returns if a node exits first. Cancel safe.
     pub(super) async fn all_serve(&self) {
         let mut changes = self.changes.subscribe();
         while self.lock().iter().any(|process| process.state != State::Serving) {
-            // We hold the sender: it cannot be gone.
+            // This cannot fail, because `self` holds the sender.
             let _ = changes.changed().await;
         }
     }

@@ -1,6 +1,6 @@
-//! Which nodes `starling dev` runs, and where.
+//! The ports, directories and command lines of the nodes that `starling dev` runs.
 //!
-//! Invariants: everything is on the loopback address; ports follow from the first one; the key is fresh in every run.
+//! Invariants: everything listens on loopback. All ports derive from the first one. Each run has a new cluster key.
 
 use std::fs::{self, OpenOptions};
 use std::io::Write;
@@ -9,7 +9,7 @@ use std::path::{Path, PathBuf};
 
 use crate::cli::DevArgs;
 
-/// Which nodes to run, and where.
+/// The number of nodes, their first port and their data directory.
 #[derive(Debug)]
 pub(super) struct Plan {
     pub(super) nodes: u16,
@@ -33,7 +33,7 @@ impl Plan {
         self.port + 10 * index
     }
 
-    /// Host and port of a node's clients.
+    /// The host and client port of a node.
     pub(super) fn authority(&self, index: u16) -> String {
         format!("127.0.0.1:{}", self.client_port(index))
     }
@@ -50,7 +50,7 @@ impl Plan {
         format!("127.0.0.1:{}", self.client_port(index) + 2)
     }
 
-    /// Where the demo page is served; a single node has none, since it leaves its clients nowhere to go.
+    /// The port of the demo page. A single node has no demo, because its clients would have no node to reconnect to.
     pub(super) fn demo_port(&self) -> Option<u16> {
         (self.nodes > 1).then_some(self.port + 3)
     }
@@ -59,7 +59,7 @@ impl Plan {
         self.dir.join("cluster.key")
     }
 
-    /// Makes the directory and a key that only this run knows.
+    /// Creates the data directory and a new cluster key for this run.
     pub(super) fn prepare(&self) -> anyhow::Result<()> {
         fs::create_dir_all(&self.dir)?;
         let mut options = OpenOptions::new();
@@ -85,7 +85,7 @@ impl Plan {
         arguments
     }
 
-    /// What to open, once all nodes are ready. `demo` says whether its page is served.
+    /// The URLs to print once all nodes are ready. `demo` is whether the demo page is served.
     pub(super) fn welcome(&self, demo: bool) -> String {
         let mut lines = vec![String::new()];
         for index in 0..self.nodes {

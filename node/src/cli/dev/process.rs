@@ -1,9 +1,8 @@
-//! One node's process from its start to its end: its lines, whether it is ready, and the signals that it is sent.
+//! Supervises one node's process: its output, its readiness and the signals sent to it.
 //!
 //! Invariants:
-//! - A kill is SIGKILL to the process, nothing gentler and nothing simulated; the next process is a fresh start on the same
-//!   data.
-//! - Only a node that the demo killed is started again, and only while the command runs.
+//! - A kill is a real SIGKILL. The next process is a fresh start on the same data directory.
+//! - Only a node that the demo killed is restarted, and only while the command runs.
 
 use std::io;
 use std::process::{ExitStatus, Stdio};
@@ -20,10 +19,10 @@ use super::nodes::{ABSENCE, Nodes, State};
 use super::plan::Plan;
 use crate::cli::{admin_client, complain};
 
-/// How often a node that starts is asked whether it is ready.
+/// Interval between readiness checks of a starting node.
 const READY_POLL: Duration = Duration::from_millis(100);
 
-/// What is asked of the nodes; only ever moves forward.
+/// The supervisor's target state for all nodes. It only advances.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Phase {
     Run,
@@ -31,10 +30,10 @@ pub(super) enum Phase {
     Kill,
 }
 
-/// How a node ended; `None` if it was asked to stop while it was not running.
+/// A node's index and exit status. The status is `None` if the command stopped while the node was not running.
 pub(super) type End = (u16, Option<io::Result<ExitStatus>>);
 
-/// Runs a node until it ends, again and again if the demo kills it.
+/// Runs a node until it exits, and restarts it whenever the demo kills it.
 pub(super) async fn attend(plan: Arc<Plan>, nodes: Arc<Nodes>, index: u16, mut phase: watch::Receiver<Phase>) -> End {
     let mut lines = JoinSet::new();
     loop {
@@ -47,7 +46,7 @@ pub(super) async fn attend(plan: Arc<Plan>, nodes: Arc<Nodes>, index: u16, mut p
             }
             Err(error) => Err(error),
         };
-        // Its pipes are closed now: print what is left in them.
+        // The process's pipes are closed now. Print the remaining output.
         while lines.join_next().await.is_some() {}
         if nodes.state(index) != Some(State::Killed) {
             nodes.note(index, State::Ended, None);
@@ -70,7 +69,8 @@ fn start(plan: &Plan, index: u16) -> io::Result<Child> {
     command.process_group(0).kill_on_drop(true).spawn()
 }
 
-/// Waits for the process to end, notes when it is ready, and passes on what it is asked.
+/// Waits for the process to exit. Meanwhile records when it becomes ready, and forwards stop and kill requests as
+/// signals.
 async fn live(
     plan: &Plan,
     nodes: &Nodes,
@@ -104,21 +104,21 @@ async fn live(
 }
 
 fn send(child: &Child, signal: Signal) {
-    // `id` is there until the process was waited for, so this can meet no stranger.
+    // `id` is `None` once the process was reaped, so the signal cannot reach a reused pid.
     let pid = child.id().and_then(|id| i32::try_from(id).ok()).and_then(Pid::from_raw);
     if let Some(pid) = pid {
-        // It may have ended in this moment, which is what we want anyway.
+        // The process may have just exited, which is the intended result.
         let _ = kill_process(pid, signal);
     }
 }
 
-/// Waits this long, or until the command is to stop. Returns whether it is.
+/// Waits for `time` or until the command is stopping. Returns whether it is stopping.
 async fn stopped_within(time: Duration, phase: &mut watch::Receiver<Phase>) -> bool {
     let stop = phase.wait_for(|phase| *phase != Phase::Run);
     tokio::time::timeout(time, stop).await.is_ok()
 }
 
-/// Copies a node's lines to our standard error, each with its name in front.
+/// Copies a node's output to standard error, with the node's name before each line.
 async fn copy(name: String, pipe: Option<impl AsyncRead + Unpin>) {
     let Some(pipe) = pipe else { return };
     let mut reader = BufReader::new(pipe);
@@ -129,7 +129,7 @@ async fn copy(name: String, pipe: Option<impl AsyncRead + Unpin>) {
     }
 }
 
-/// Returns when the node said that it is ready; never, if it does not.
+/// Returns once the node reports ready. Never returns otherwise.
 async fn ready(plan: &Plan, index: u16) {
     loop {
         let url = plan.admin_url(index);

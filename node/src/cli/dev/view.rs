@@ -1,9 +1,9 @@
-//! What the demo's map shows: the processes as the supervisor knows them, the cluster as its nodes tell it.
+//! The data for the demo's map: process states from the supervisor, and cluster state from the nodes.
 //!
 //! Invariants:
-//! - Nodes are asked only while somebody looks, and by one task, however many look.
-//! - A process that is gone is shown as gone at once; what nodes say of it comes when they say it.
-//! - What nobody told is `null`, never zero and never good.
+//! - Nodes are polled only while a page is open, and by one task however many pages are open.
+//! - A dead process is shown as dead immediately. The other nodes' view of it follows when they report it.
+//! - A value that no node reported is `null`, never zero or healthy.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -20,47 +20,47 @@ use crate::{
     cli::admin_client,
 };
 
-/// Time between two rounds of questions.
+/// Minimum interval between polls of the nodes.
 const PERIOD: Duration = Duration::from_millis(250);
 
-/// What the nodes said last: of each its own report, `None` from those that did not answer, and the room's places.
+/// The result of the last poll: each node's cluster report (`None` if it did not reply) and the room's placement.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Heard {
     pub(super) reports: Vec<Option<ClusterReport>>,
     pub(super) placement: Option<PlacementReport>,
 }
 
-/// The answer to `GET /api/status`.
+/// The response to `GET /api/status`.
 #[derive(Debug, PartialEq, Serialize)]
 pub(super) struct View {
     /// The room of the demo.
     room: String,
     nodes: Vec<NodeView>,
     links: Vec<LinkView>,
-    /// Who has which part in the room.
+    /// The room's owner, replica and witness.
     seats: SeatsReport,
     epoch: Option<String>,
-    /// The second copy has everything; `None` if nobody told.
+    /// Whether the replica is in sync; `None` if no node reported it.
     replica_whole: Option<bool>,
-    /// Every node serves: one of them may be killed.
+    /// Whether every node is serving, so that one may be killed.
     may_kill: bool,
-    /// Every node says that the loss of any one would go unnoticed.
+    /// Whether every node reports that the cluster can safely lose a node.
     safe: bool,
-    /// Why not.
+    /// The reason if `safe` is false.
     unsafe_because: Option<String>,
 }
 
 #[derive(Debug, PartialEq, Serialize)]
 struct NodeView {
     name: String,
-    /// Where its clients connect.
+    /// The URL that the node's clients connect to.
     url: String,
     process: State,
     pid: Option<u32>,
     kills: u32,
-    /// Milliseconds until it starts again.
+    /// Milliseconds until the killed node is restarted.
     back_in_ms: Option<u64>,
-    /// How another node has it in its list.
+    /// The node's membership state as another node reports it.
     member: Option<MemberState>,
     clients: Option<u64>,
 }
@@ -75,7 +75,7 @@ struct LinkView {
     rtt_us: u64,
 }
 
-/// Asks the nodes a round of questions each time that somebody wanted to know, and publishes what they say.
+/// Polls the nodes whenever a page requests the status, and publishes their reports.
 pub(super) async fn listen(
     plan: Arc<Plan>,
     nodes: Arc<Nodes>,
@@ -102,7 +102,7 @@ async fn ask_all(plan: &Plan, processes: &[Process], room: &str) -> Heard {
         }
         questions.spawn_blocking(move || (usize::from(index), ask(&url, "/api/cluster")));
     }
-    // One node asks all others about the room; any will do.
+    // Any node can report the placement, because it queries all the others.
     let placement = placement.map(|(url, path)| tokio::task::spawn_blocking(move || ask(&url, &path)));
     let mut reports = vec![None; processes.len()];
     while let Some(answer) = questions.join_next().await {
@@ -122,7 +122,7 @@ fn ask<T: DeserializeOwned>(url: &str, path: &str) -> Option<T> {
     serde_json::from_slice(&answer.body).ok()
 }
 
-/// Puts together what is known.
+/// Builds the view from the process states and the latest reports.
 pub(super) fn compose(plan: &Plan, room: &str, processes: &[Process], heard: &Heard, now: Instant) -> View {
     let reports = || heard.reports.iter().flatten();
     let alive = |name: &str| {
@@ -169,7 +169,7 @@ pub(super) fn compose(plan: &Plan, room: &str, processes: &[Process], heard: &He
     }
 }
 
-/// Each link once, as the lower of its two ends has it; none of a process that is gone.
+/// Lists each link once, as its lower-numbered node reports it. Links of dead processes are omitted.
 fn links(reports: &[Option<ClusterReport>], alive: impl Fn(&str) -> bool) -> Vec<LinkView> {
     let mut links = Vec::new();
     for (index, report) in (0..).zip(reports) {

@@ -1,6 +1,6 @@
-//! What the machine gives: descriptors, kernel settings, time, memory and cores.
+//! Checks of the machine: file descriptors, kernel settings, clock, memory and cores.
 //!
-//! Invariant: what cannot be read (another kernel, a locked-down container) is no finding: silence is not an accusation.
+//! Invariant: a value that cannot be read (another kernel, a locked-down container) produces no finding.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -17,21 +17,21 @@ use crate::{
 };
 
 const MIB: u64 = 1 << 20;
-/// Files of a node besides its connections.
+/// File descriptors that a node needs in addition to its connections.
 const DESCRIPTORS_BESIDES: u64 = 128;
-/// Connections that may wait to be accepted, as the node asks for.
+/// The listen backlog that the node requests.
 const BACKLOG: u64 = 4_096;
-/// Below this a burst of frames between nodes is lost in the kernel.
+/// With a smaller UDP buffer, the kernel drops bursts of frames between nodes.
 const UDP_BUFFER: u64 = 2 * MIB;
-/// Memory of a node besides its connections, and what one connection may be reckoned with.
+/// Estimated memory of a node without connections.
 const MEMORY_BESIDES: u64 = 96 * MIB;
 const MEMORY_PER_CONNECTION: u64 = 8 << 10;
-/// When this version was made, in Unix milliseconds: no clock is right that says less.
+/// A time before this version was released, in Unix milliseconds. A clock that is earlier is wrong.
 const MADE_MS: u64 = 1_767_225_600_000;
-/// How far a file may be ahead of the clock.
+/// How far a file's modification time may be ahead of the clock.
 const AHEAD: Duration = Duration::from_secs(60);
 
-/// Whether as many files may be open as there may be connections.
+/// Checks that the open file limit covers `limits.connections`.
 pub(super) fn descriptors(config: &Config, origins: &BTreeMap<String, Origin>) -> Option<Finding> {
     const ABOUT: &str = "descriptors";
     if let Err(Obstacle { found, to_do }) = preflight::descriptors(config, origins) {
@@ -44,16 +44,16 @@ pub(super) fn descriptors(config: &Config, origins: &BTreeMap<String, Origin>) -
     }
     let found = format!("{hard} files may be open, limits.connections = {} needs {wanted}", config.limits.connections);
     let to_do = format!("raise it (LimitNOFILE={wanted} in systemd, ulimit -Hn), or lower limits.connections");
-    // A node that can serve half of what it is meant to is no reason not to start it.
+    // A limit that covers at least half of the connections is only a warning.
     Some(if hard < wanted / 2 { Finding::fail(ABOUT, found, to_do) } else { Finding::warn(ABOUT, found, to_do) })
 }
 
-/// Whether the kernel's own limits are in the way.
+/// Checks the kernel's backlog and UDP buffer limits.
 pub(super) fn kernel(config: &Config) -> Vec<Finding> {
     let mut wanted = vec![("net.core.somaxconn", BACKLOG, "connections are refused when many come at once")];
     if config.is_clustered() {
         for name in ["net.core.rmem_max", "net.core.wmem_max"] {
-            wanted.push((name, UDP_BUFFER, "bursts between nodes are lost and sent again"));
+            wanted.push((name, UDP_BUFFER, "bursts between nodes are dropped and retransmitted"));
         }
     }
     let read = |name: &str| -> Option<u64> {
@@ -73,7 +73,7 @@ fn setting(name: &str, found: u64, wanted: u64, otherwise: &str) -> Finding {
     Finding::warn(ABOUT, format!("{name} is {found}: {otherwise}"), to_do)
 }
 
-/// Whether the clock can be right.
+/// Checks that the system clock is plausible.
 pub(super) fn clock(config: &Config) -> Finding {
     let newest = |dir: &Path| -> Option<u64> {
         let modified = fs::read_dir(dir).ok()?.filter_map(|entry| entry.ok()?.metadata().ok()?.modified().ok());
@@ -98,13 +98,13 @@ fn judge_clock(now_ms: u64, newest_file_ms: u64) -> Finding {
     }
 }
 
-/// Whether memory and cores are enough for what the configuration says.
+/// Checks that memory and cores are sufficient for the configuration.
 pub(super) fn resources(config: &Config) -> Vec<Finding> {
     let group = fs::read_to_string("/proc/self/cgroup").unwrap_or_default();
     let group = group.lines().find_map(|line| line.strip_prefix("0::/")).unwrap_or_default().to_owned();
     let read = |file: &str| {
         let root = Path::new("/sys/fs/cgroup");
-        // Inside a container its own group is mounted as the root.
+        // Inside a container, the process's own cgroup is mounted as the root.
         fs::read_to_string(root.join(&group).join(file)).or_else(|_| fs::read_to_string(root.join(file))).ok()
     };
     let limit = read("memory.max").and_then(|text| text.trim().parse().ok());
@@ -133,7 +133,7 @@ fn memory(config: &Config, available: u64) -> Finding {
     Finding::warn(ABOUT, found, "raise the memory limit of the container or machine, or lower limits.connections")
 }
 
-/// Hundredths of cores that `cpu.max` grants; `None` without a quota.
+/// The CPU quota in `cpu.max`, in hundredths of a core; `None` without a quota.
 fn cpu_quota(text: &str) -> Option<u64> {
     let (quota, period) = text.trim().split_once(' ')?;
     (quota.parse::<u64>().ok()? * 100).checked_div(period.parse().ok()?)
@@ -145,8 +145,9 @@ fn cores(shards: usize, quota: u64) -> Finding {
     if quota.div_ceil(100) >= shards as u64 {
         return Finding::ok(ABOUT, format!("{granted} by {shards} shards"));
     }
-    let found =
-        format!("{granted}, server.shards = {shards}: threads are stopped in mid-turn when the quota is used up");
+    let found = format!(
+        "{granted}, server.shards = {shards}: the kernel throttles the shard threads when the quota is used up"
+    );
     Finding::warn(ABOUT, found, "remove server.shards (it then follows the quota), or raise the quota")
 }
 

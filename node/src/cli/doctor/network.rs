@@ -1,7 +1,7 @@
-//! Ports of this node, and the nodes it is to join.
+//! Checks of this node's ports and certificate, its seeds and Redis.
 //!
-//! Invariants: a port is tried the way the node takes it; a seed is asked something that every QUIC server answers to
-//! everybody and that changes nothing there.
+//! Invariants: a port is tested by binding it as the node does. A seed is probed with a packet that every QUIC server
+//! answers without authentication or side effects.
 
 use std::io::ErrorKind;
 use std::net::{SocketAddr, TcpListener, UdpSocket};
@@ -16,10 +16,10 @@ use crate::{
     util::{clock, tls_pair::Pair},
 };
 
-/// How long a seed may take to answer.
+/// How long to wait for a seed's reply.
 const SEED_PATIENCE: Duration = Duration::from_secs(1);
 
-/// Whether a node runs here already, on the admin port of this configuration.
+/// Whether a node already runs on the admin port of this configuration.
 pub(super) fn is_running(config: &Config) -> bool {
     let address = config.server.admin_listen;
     let ip = if address.ip().is_unspecified() { "127.0.0.1".to_owned() } else { address.ip().to_string() };
@@ -27,7 +27,7 @@ pub(super) fn is_running(config: &Config) -> bool {
     admin_client::probe(&format!("http://{host}:{}", address.port()), "/livez").unwrap_or(false)
 }
 
-/// Whether the node can have its ports.
+/// Checks that the node can bind its ports.
 pub(super) fn ports(config: &Config, running: bool) -> Vec<Finding> {
     let tcp = |address: SocketAddr| TcpListener::bind(address).map(drop);
     let udp = |address: SocketAddr| UdpSocket::bind(address).map(drop);
@@ -48,20 +48,20 @@ fn port(about: &'static str, address: SocketAddr, bound: std::io::Result<()>, ru
     if kind == ErrorKind::AddrInUse && running {
         Finding::ok(about, format!("{address} is held by the node that runs here"))
     } else if kind == ErrorKind::AddrInUse {
-        let who = format!("see who has it with ss -lntup 'sport = :{}', or set another port", address.port());
+        let who = format!("find the process with ss -lntup 'sport = :{}', or set another port", address.port());
         Finding::fail(about, format!("{address} is taken by another process"), who)
     } else if kind == ErrorKind::AddrNotAvailable {
         let found = format!("{address} is not an address of this machine");
         Finding::fail(about, found, "set one that ip addr lists, or 0.0.0.0 for all")
     } else if kind == ErrorKind::PermissionDenied {
-        let found = format!("{address} may not be taken by this user");
+        let found = format!("{address} cannot be bound by this user");
         Finding::fail(about, found, "set a port from 1024 on, or give the binary CAP_NET_BIND_SERVICE")
     } else {
-        Finding::fail(about, format!("{address} cannot be taken: {error}"), "set another address")
+        Finding::fail(about, format!("{address} cannot be bound: {error}"), "set another address")
     }
 }
 
-/// How long the certificate of the client port still serves. That it can be read was checked with the configuration.
+/// Checks when the client port's certificate expires. Loading the configuration already checked that it is readable.
 pub(super) fn certificate(config: &Config) -> Option<Finding> {
     let (cert, key) = (config.server.tls.cert.as_ref()?, config.server.tls.key.as_ref()?);
     let pair = Pair::read(cert, key).ok()?;
@@ -72,21 +72,22 @@ fn expiry(cert: &str, expires: i64, now: u64) -> Finding {
     const ABOUT: &str = "certificate";
     const DAY: i64 = 24 * 3600;
     let days = (expires - i64::try_from(now).unwrap_or(i64::MAX)).div_euclid(DAY);
-    let to_do = format!("renew it; a node that runs takes over the changed file by itself: {cert}");
+    let to_do = format!("renew it; a running node reloads the changed file automatically: {cert}");
     match days {
         ..0 => Finding::fail(ABOUT, format!("{cert} has expired: clients refuse it"), to_do),
         0..14 => Finding::warn(ABOUT, format!("{cert} expires in {days} days"), to_do),
-        14.. => Finding::ok(ABOUT, format!("{cert} serves for {days} days more")),
+        14.. => Finding::ok(ABOUT, format!("{cert} is valid for {days} more days")),
     }
 }
 
-/// Whether Redis lets the bridge in, if there is one. A node serves without it.
+/// Checks that the bridge, if configured, can connect to Redis. A failure is a warning, because the node serves without
+/// it.
 pub(super) fn redis(config: &Config) -> Option<Finding> {
     const ABOUT: &str = "redis";
     let settings = &config.bridge.redis;
     let (url, probed) = (settings.url.as_ref()?, redis::probe(settings)?);
     Some(match probed {
-        Ok(()) => Finding::ok(ABOUT, format!("{url} answers, and lets the bridge hear")),
+        Ok(()) => Finding::ok(ABOUT, format!("{url} answers, and lets the bridge subscribe")),
         Err(error) => {
             let found = format!("{url}: {error}");
             Finding::warn(ABOUT, found, "see that it runs, and what its user may do: docs/how-to/move-from-redis.md")
@@ -94,14 +95,14 @@ pub(super) fn redis(config: &Config) -> Option<Finding> {
     })
 }
 
-/// Whether the nodes to join can be found and answer.
+/// Checks that the seeds resolve and respond.
 pub(super) fn seeds(config: &Config) -> Vec<Finding> {
     let seeds = if config.is_clustered() { &config.cluster.seeds[..] } else { &[] };
     let own = [Some(config.cluster.mesh_listen), config.cluster.advertise];
     seeds.iter().map(|name| seed(name, &own)).collect()
 }
 
-/// `own` are the addresses of the node that is looked at: the same seeds are usually written on every machine.
+/// Checks one seed. `own` holds this node's addresses, because the same seed list is usually used on every machine.
 fn seed(name: &str, own: &[Option<SocketAddr>]) -> Finding {
     const ABOUT: &str = "seed";
     let addresses = match resolve(name) {
@@ -126,10 +127,15 @@ fn seed(name: &str, own: &[Option<SocketAddr>]) -> Finding {
         return Finding::ok(ABOUT, format!("{name} is this node, which does not run yet"));
     }
     let found = format!("{name} does not answer: {}", reasons.join(", "));
-    Finding::warn(ABOUT, found, "if it should run: starling status there; then UDP from here to that port in firewalls")
+    Finding::warn(
+        ABOUT,
+        found,
+        "if that node should be running, run starling status on it, then check that firewalls allow UDP to its port",
+    )
 }
 
-/// A long packet of a version that nobody speaks: every QUIC server says which it does (RFC 9000, 6.1).
+/// Sends a long-header packet with a reserved version. Every QUIC server replies with Version Negotiation (RFC 9000,
+/// 6.1).
 fn ask(address: SocketAddr) -> Result<(), String> {
     const OURS: [u8; 8] = *b"starling";
     const DATAGRAM_BYTES: usize = 1200;
@@ -147,10 +153,10 @@ fn ask(address: SocketAddr) -> Result<(), String> {
     });
     match received {
         Ok(bytes) if bytes >= 7 && answer[0] & 0x80 != 0 && answer[1..5] == [0; 4] => Ok(()),
-        Ok(_) => Err("speaks something else than QUIC".to_owned()),
+        Ok(_) => Err("does not speak QUIC".to_owned()),
         Err(error) if error.kind() == ErrorKind::ConnectionRefused => Err("refuses: nobody listens there".to_owned()),
         Err(error) if matches!(error.kind(), ErrorKind::WouldBlock | ErrorKind::TimedOut) => {
-            Err("is silent".to_owned())
+            Err("did not reply".to_owned())
         }
         Err(error) => Err(format!("cannot be reached: {error}")),
     }
@@ -197,10 +203,10 @@ mod tests {
             server.send_to(b"hello", from).unwrap();
             bytes
         });
-        assert_eq!(ask(address).unwrap_err(), "speaks something else than QUIC");
+        assert_eq!(ask(address).unwrap_err(), "does not speak QUIC");
         assert_eq!(echo.join().unwrap(), 1200);
         let silent = UdpSocket::bind("127.0.0.1:0").unwrap();
-        assert_eq!(ask(silent.local_addr().unwrap()).unwrap_err(), "is silent");
+        assert_eq!(ask(silent.local_addr().unwrap()).unwrap_err(), "did not reply");
         assert_eq!(ask(address).unwrap_err(), "refuses: nobody listens there");
     }
 }

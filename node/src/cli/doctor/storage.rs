@@ -1,7 +1,6 @@
-//! The data directory: can it be written, is there room, and can the store in it be opened.
+//! Checks that the data directory is writable and has free space, and that its store opens.
 //!
-//! Invariants: what is written for a try is removed; the store is opened as a copy, so that it is neither repaired nor
-//! moved aside by somebody who only looks.
+//! Invariants: probe files are removed. The store is opened as a copy, so that a check never repairs or quarantines it.
 
 use std::fs::{self, File};
 use std::io::{self, Write};
@@ -22,14 +21,14 @@ use crate::{
 const DIRECTORY: &str = "data directory";
 const STORE: &str = "store";
 const MIB: u64 = 1 << 20;
-/// Free space below which the store takes nothing more.
+/// Free space below which the store refuses writes.
 const FREE_MIN: u64 = 64 * MIB;
-/// The largest store that is copied to be looked at.
+/// The largest store that is copied for inspection.
 const COPIED_MAX: u64 = 1024 * MIB;
-/// A commit is due this often: a disk that takes longer is always behind.
+/// The store's commit interval. A disk that takes longer to sync falls behind.
 const SYNC_MAX: Duration = Duration::from_millis(50);
 
-/// Looks at the directory, its file system and the store in it.
+/// Checks the data directory, its file system and its store.
 pub(super) fn directory(config: &Config) -> Vec<Finding> {
     let dir = &config.store.dir;
     if config.store.kind == StoreKind::Memory {
@@ -47,7 +46,7 @@ pub(super) fn directory(config: &Config) -> Vec<Finding> {
     findings
 }
 
-/// The empty path is the directory we are in.
+/// Maps the empty path to the current directory.
 fn or_here(path: &Path) -> PathBuf {
     if path.as_os_str().is_empty() { PathBuf::from(".") } else { path.to_path_buf() }
 }
@@ -113,7 +112,7 @@ fn store(dir: &Path) -> Finding {
     }
     match persistence::store_bytes(dir) {
         Ok(bytes) if bytes > COPIED_MAX => {
-            Finding::ok(STORE, format!("{} MiB, too large to be opened for a look", bytes / MIB))
+            Finding::ok(STORE, format!("{} MiB, too large to be copied and checked", bytes / MIB))
         }
         Ok(bytes) => opened(dir, bytes).unwrap_or_else(|error| unreadable(&error.to_string())),
         Err(error) => unreadable(&error.to_string()),
@@ -128,7 +127,7 @@ fn unreadable(error: &str) -> Finding {
     )
 }
 
-/// Opens a copy.
+/// Opens a copy of the store and reports its state.
 fn opened(dir: &Path, bytes: u64) -> io::Result<Finding> {
     let copy = Copy::of(dir)?;
     // Without limits the copy is neither compacted nor evicted while it is examined.
@@ -139,7 +138,7 @@ fn opened(dir: &Path, bytes: u64) -> io::Result<Finding> {
         Err(error) => return Ok(Finding::fail(STORE, error.to_string(), "run the version that wrote it")),
     };
     let status = opened.store.status();
-    // The copy is thrown away: how it closes does not matter.
+    // The copy is discarded, so an error on close does not matter.
     let _ = opened.store.close();
     if opened.quarantined.is_some() {
         let to_do = "the node moves it aside and starts with no history; look at the disk (dmesg), copy the directory if it matters";
@@ -152,7 +151,7 @@ fn opened(dir: &Path, bytes: u64) -> io::Result<Finding> {
     })
 }
 
-/// A copy of a store that goes when it was looked at.
+/// A temporary copy of a store, deleted on drop.
 struct Copy(PathBuf);
 
 impl Copy {
@@ -166,7 +165,7 @@ impl Copy {
 
 impl Drop for Copy {
     fn drop(&mut self) {
-        // What cannot be removed is in the directory of temporary files, which is where it may be.
+        // If removal fails, the copy only stays in the temporary directory.
         let _ = fs::remove_dir_all(&self.0);
     }
 }

@@ -24,7 +24,7 @@ pub(super) fn run(dir: &Path, file: Option<&Path>) -> anyhow::Result<Carried> {
     let Some(file) = file else { return give_back(dir, &mut std::io::stdout().lock()) };
     anyhow::ensure!(!file.exists(), "{} exists: it is left alone", file.display());
     let part = file.with_extension("part");
-    // What people wrote to each other is not for everybody on this machine.
+    // Only the file's owner may read it, because it holds users' messages.
     let made = OpenOptions::new().write(true).create(true).truncate(true).mode(0o600).open(&part);
     let made = made.with_context(|| format!("cannot create {}", part.display()))?;
     let mut out = BufWriter::new(made);
@@ -34,13 +34,13 @@ pub(super) fn run(dir: &Path, file: Option<&Path>) -> anyhow::Result<Carried> {
         Ok(carried)
     });
     if carried.is_err() {
-        // The error that made it useless is the one to tell.
+        // Report the original error, not a failed cleanup.
         let _ = fs::remove_file(&part);
     }
     carried
 }
 
-/// Writes, and gives the store back whatever became of the writing.
+/// Writes the export, and closes the store even if writing fails.
 fn give_back(dir: &Path, out: &mut dyn Write) -> anyhow::Result<Carried> {
     let offline = Offline::open(dir)?;
     let written = write(&offline, dir, out);
@@ -56,7 +56,7 @@ fn write(offline: &Offline, dir: &Path, out: &mut dyn Write) -> anyhow::Result<C
     };
     put(&Line::Header(Header::new(host, clock::wall_ms(), offline.clean)))?;
     let mut totals = Totals::default();
-    // The state of a slot that had a replica proves nothing without that replica, so the file does not carry it.
+    // The resume state of a replicated slot is valid only together with its replica, so it is not exported.
     for (slot, state) in offline.states.iter().filter_map(|(slot, saved)| Some((*slot, Resume::from_saved(saved)?))) {
         put(&Line::Slot { slot, state: state.encode() })?;
         totals.slots += 1;

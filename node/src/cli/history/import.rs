@@ -1,7 +1,7 @@
 //! `starling history import`.
 //!
-//! Invariants: the whole file is judged before the store is opened; only slots of which the store knows nothing are
-//! filled, since a slot's messages share one counter; if filling fails, what was filled is forgotten again.
+//! Invariants: the whole file is validated before the store is opened. Only slots that the store has never used are
+//! filled, because a slot's messages share one counter. If the import fails, the messages already written are deleted.
 
 use std::collections::BTreeSet;
 use std::fs::File;
@@ -19,7 +19,7 @@ use crate::{
     util::terminal::printable,
 };
 
-/// Messages are handed to the store in groups of about this size.
+/// Messages are appended to the store in batches of about this size.
 const GROUP_BYTES: usize = 256 << 10;
 
 pub(super) fn run(dir: &Path, file: &Path) -> anyhow::Result<Carried> {
@@ -42,7 +42,7 @@ pub(super) fn run(dir: &Path, file: &Path) -> anyhow::Result<Carried> {
     filled.map(|clean| Carried { rooms, totals, clean })
 }
 
-/// Refuses slots that the store has messages of, or had.
+/// Fails if the store has, or once had, messages in any of these slots.
 fn strangers(offline: &Offline, slots: &BTreeSet<u16>) -> anyhow::Result<()> {
     let known: Vec<&u16> = slots.iter().filter(|slot| offline.heads.contains_key(slot)).collect();
     let (count, first) = (known.len(), known.first());
@@ -56,7 +56,7 @@ fn strangers(offline: &Offline, slots: &BTreeSet<u16>) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Fills the store; answers whether the file came from one that was closed cleanly.
+/// Appends the file's messages to the store. Returns whether the exported store was closed cleanly.
 fn fill(offline: &mut Offline, file: &Path) -> anyhow::Result<bool> {
     let mut clean = false;
     let mut group: Vec<Record> = Vec::new();
@@ -92,7 +92,7 @@ fn fill(offline: &mut Offline, file: &Path) -> anyhow::Result<bool> {
     Ok(clean)
 }
 
-/// Reads a file from its first to its last line; answers its rooms and totals.
+/// Validates the file and visits each line. Returns the number of rooms and the totals.
 fn each_line(file: &Path, mut visit: impl FnMut(Line) -> anyhow::Result<()>) -> anyhow::Result<(usize, Totals)> {
     let opened = File::open(file).with_context(|| format!("cannot read {}", file.display()))?;
     let in_file = |error| anyhow::anyhow!("{}, {error}", file.display());

@@ -1,7 +1,8 @@
-//! A store that is opened without a node.
+//! Opens a store without running a node.
 //!
-//! Invariants: nothing is dropped for its age or size while it is open here; if it had been closed cleanly, it is again,
-//! and every slot goes on from where it did; if not, no slot does, since what is missing cannot be known.
+//! Invariants: no message is evicted for age or size while the store is open here. A store that was closed cleanly is
+//! closed cleanly again, and every slot resumes where it stopped. Otherwise no slot resumes, because messages may be
+//! missing.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -16,20 +17,20 @@ use super::refuse_if_in_use;
 use crate::util::clock;
 
 const FOREVER: Duration = Duration::from_secs(100 * 365 * 24 * 3600);
-/// About as much of the store as is in memory at a time.
+/// Approximate bytes read from the store at a time.
 const PAGE_BYTES: usize = 1 << 20;
 /// An import waits while more than this is not yet durable.
 const QUEUED_BYTES_MAX: usize = 8 << 20;
-/// How often a full queue of the store is tried again, and for how long.
+/// Pause between attempts while the store's queue is full.
 const RETRY_PAUSE: Duration = Duration::from_millis(10);
 const RETRIES: u32 = 3_000;
 
-/// See the module.
+/// A store that is opened for export or import.
 pub(super) struct Offline {
     store: Store,
-    /// Slot to the highest number it ever held.
+    /// The highest offset that each slot has ever held.
     pub(super) heads: BTreeMap<u16, u64>,
-    /// What each slot goes on from; empty unless `clean`.
+    /// The resume state of each slot; empty unless `clean`.
     pub(super) states: BTreeMap<u16, Bytes>,
     pub(super) clean: bool,
 }
@@ -65,9 +66,9 @@ impl Offline {
 
     fn page(&self, after: Cursor) -> anyhow::Result<ScanPage> {
         let (reply, answer) = mpsc::sync_channel(1);
-        // Nobody else reads: if the receiver is gone, so is the question.
+        // If the receiver is gone, the page is no longer needed.
         self.store.scan(|_| true, after, PAGE_BYTES, move |page| drop(reply.send(page)))?;
-        Ok(answer.recv().context("the store ended")??)
+        Ok(answer.recv().context("the store stopped unexpectedly")??)
     }
 
     pub(super) fn append(&self, records: &[Record]) -> anyhow::Result<()> {
@@ -84,7 +85,7 @@ impl Offline {
         patiently(|| self.store.forget(slot, room.clone()))
     }
 
-    /// Gives the store back.
+    /// Saves the resume states and closes the store.
     pub(super) fn close(self) -> anyhow::Result<()> {
         for (slot, state) in &self.states {
             self.store.put_meta(*slot, state.clone())?;
@@ -93,7 +94,7 @@ impl Offline {
     }
 }
 
-/// Waits for room in the store's queue.
+/// Retries `attempt` while the store's queue is full.
 fn patiently(attempt: impl Fn() -> Result<(), AppendError>) -> anyhow::Result<()> {
     for _ in 0..RETRIES {
         match attempt() {
@@ -104,5 +105,5 @@ fn patiently(attempt: impl Fn() -> Result<(), AppendError>) -> anyhow::Result<()
             }
         }
     }
-    anyhow::bail!("the disk takes nothing any more")
+    anyhow::bail!("timed out waiting for the disk to accept more writes")
 }

@@ -1,7 +1,7 @@
-//! The picture of `top`: a pure function of what is seen, made for 80 columns and 24 lines.
+//! Renders the screen of `top`, designed for 80 columns and 24 lines.
 //!
-//! Invariants: what matters most is on top, and what does not fit is left out from the bottom; colour says nothing that words
-//! do not.
+//! Invariants: the most important information is at the top, and lines that do not fit are cut from the bottom. Colour
+//! never carries information that the text lacks.
 
 use ratatui::{
     buffer::Buffer,
@@ -14,11 +14,11 @@ use ratatui::{
 use super::snapshot::{Order, Row, Sight, whole};
 use crate::api::LinkState;
 
-/// See the module.
+/// The widget that draws the whole screen.
 #[derive(Clone, Copy)]
 pub(super) struct Picture<'a> {
     pub(super) sight: &'a Sight,
-    /// Shows what keys do, and whether the picture is held; `None` where there is no keyboard.
+    /// Shows the key help, and holds whether the display is paused; `None` if there is no keyboard.
     pub(super) keys: Option<bool>,
 }
 
@@ -26,9 +26,9 @@ const TITLE: Style = Style::new().add_modifier(Modifier::BOLD);
 const QUIET: Style = Style::new().add_modifier(Modifier::DIM);
 const GOOD: Style = Style::new().fg(Color::Green).add_modifier(Modifier::BOLD);
 const BAD: Style = Style::new().fg(Color::Red).add_modifier(Modifier::BOLD);
-/// Lines that complaints may take.
+/// Maximum number of lines for problems.
 const COMPLAINTS_MAX: usize = 4;
-/// Columns of the rooms. In a wide window figures stay beside what they belong to.
+/// Maximum width of the room table, which keeps counts close to their names in a wide window.
 const ROOMS_MAX: u16 = 56;
 
 impl Widget for Picture<'_> {
@@ -58,7 +58,7 @@ impl Widget for Picture<'_> {
     }
 }
 
-/// The picture as lines of text.
+/// Converts the rendered buffer to lines of text.
 pub(super) fn text(buffer: &Buffer) -> String {
     let width = usize::from(buffer.area.width).max(1);
     let line = |cells: &[ratatui::buffer::Cell]| {
@@ -100,7 +100,7 @@ fn verdict(sight: &Sight) -> Vec<Line<'static>> {
     lines
 }
 
-/// Columns that do not fit into `width` are left out from the right.
+/// The table of nodes. Columns that do not fit into `width` are dropped from the right.
 fn node_table(nodes: &[Row], width: u16) -> Table<'static> {
     let header = ["NODE", "STATE", "CONNS", "IN/s", "OUT/s", "P99", "LAG", "CPU", "MEM", "FILES", "LINK", "UP"];
     let longest = nodes.iter().map(|row| Span::raw(&row.node).width()).max().unwrap_or(0).max(header[0].len());
@@ -114,7 +114,7 @@ fn node_table(nodes: &[Row], width: u16) -> Table<'static> {
         let well = row.is_well && row.link.as_ref().is_none_or(|link| link.state == LinkState::Up);
         Cells::new(cells(row).into_iter().take(fitting)).style(if well { Style::new() } else { BAD })
     });
-    // Names to the left, figures to the right.
+    // Names are aligned left, and numbers right.
     let title = |(column, name): (usize, &str)| {
         let title = Line::from(name.to_owned());
         if column < 2 { title } else { title.right_aligned() }
@@ -179,11 +179,11 @@ fn key_line(order: Order, held: bool) -> Line<'static> {
         Order::Connections => "connections",
         Order::Deliveries => "deliveries",
     };
-    let held = if held { "go on" } else { "hold" };
-    Line::styled(format!("q leave   s sorted by {order}   space {held}"), QUIET)
+    let held = if held { "resume" } else { "pause" };
+    Line::styled(format!("q quit   s sorted by {order}   space {held}"), QUIET)
 }
 
-/// So many of something.
+/// Formats a count with a singular or plural noun.
 fn counted(number: u64, what: &str) -> String {
     format!("{} {what}{}", short(number), if number == 1 { "" } else { "s" })
 }
@@ -192,7 +192,7 @@ fn unknown() -> String {
     "?".to_owned()
 }
 
-/// A number in five characters at most.
+/// Formats a number in at most five characters.
 fn short(number: u64) -> String {
     match number {
         0..10_000 => number.to_string(),
@@ -264,7 +264,7 @@ mod tests {
         assert_eq!(row, ["starling-0", "alive", "6412", "40", "44k", "1ms", "0", "41%", "512M", "32%", "-", "25h"]);
         let below: Vec<&str> = lines[9].split_whitespace().collect();
         assert_eq!(below, ["lobby", "1204", "starling-0", "12", "10", "0", "0"]);
-        assert_eq!(lines[15], "q leave   s sorted by name   space hold");
+        assert_eq!(lines[15], "q quit   s sorted by name   space pause");
     }
 
     #[test]

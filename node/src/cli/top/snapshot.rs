@@ -1,7 +1,7 @@
-//! What `top` shows: rates and shares from two answers of a node, and what is wrong.
+//! Computes the values that `top` displays from two samples of a node: rates, percentages and problems.
 //!
-//! Invariants: pure; what a node did not tell, or what takes two answers and has one, is `None`, never zero; a counter that fell
-//! belongs to a node that started anew, and counts from there.
+//! Invariants: the computation is pure. A value that a node did not report, or that needs a second sample, is `None`
+//! and never zero. The counters of a restarted node count from zero.
 
 use std::time::Instant;
 
@@ -13,24 +13,24 @@ use crate::{
     metrics::BOUNDS_MS,
 };
 
-/// What a node answered.
+/// One poll of the contacted node.
 #[derive(Clone, Debug)]
 pub(super) struct Answer {
     pub(super) at: Instant,
-    /// It is ready to serve clients.
+    /// Whether the node is ready to serve clients.
     pub(super) ready: bool,
     pub(super) report: ClusterReport,
     pub(super) namespace: String,
-    /// Rooms of that namespace and their members, asked at another time.
+    /// The namespace's rooms with their member counts, as fetched at `rooms_at`.
     pub(super) rooms: Vec<(String, u64)>,
     pub(super) rooms_at: Instant,
 }
 
-/// What nodes are sorted by.
+/// The sort order of the nodes.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "lowercase")]
 pub(super) enum Order {
-    /// Their numbers.
+    /// By ordinal.
     #[default]
     Node,
     /// The most connections first.
@@ -39,12 +39,12 @@ pub(super) enum Order {
     Deliveries,
 }
 
-/// See the module.
+/// Everything that `top` displays for one refresh.
 #[derive(Debug, Serialize)]
 pub(super) struct Sight {
     pub(super) nodes: Vec<Row>,
     pub(super) total: Total,
-    /// The largest first.
+    /// Rooms with their member counts, largest first.
     pub(super) rooms: Vec<(String, u64)>,
     pub(super) namespace: String,
     pub(super) safe_to_lose_one: bool,
@@ -52,17 +52,17 @@ pub(super) struct Sight {
     pub(super) order: Order,
 }
 
-/// All nodes together, as far as they answered.
+/// Totals over all nodes that replied.
 #[derive(Debug, Default, Serialize)]
 pub(super) struct Total {
     pub(super) connections: u64,
     pub(super) published_per_second: Option<f64>,
     pub(super) delivered_per_second: Option<f64>,
-    /// 99 of 100 turns delivered within so many milliseconds.
+    /// The 99th percentile of delivery time per event loop turn, in milliseconds.
     pub(super) delivered_within_ms: Option<u64>,
 }
 
-/// One node.
+/// The displayed values of one node.
 #[derive(Debug, Serialize)]
 pub(super) struct Row {
     pub(super) node: String,
@@ -73,13 +73,13 @@ pub(super) struct Row {
     pub(super) delivered_per_second: Option<f64>,
     pub(super) delivered_within_ms: Option<u64>,
     pub(super) lagging: Option<u64>,
-    /// Of one core, in percent.
+    /// CPU use, in percent of one core.
     pub(super) cpu_percent: Option<u64>,
     pub(super) memory_bytes: Option<u64>,
-    /// Of the files it may open, in percent.
+    /// Open files, in percent of the limit.
     pub(super) files_percent: Option<u64>,
     pub(super) uptime_s: Option<u64>,
-    /// From the asked node; `None` = it is that node.
+    /// The link from the contacted node; `None` for that node itself.
     pub(super) link: Option<Link>,
     pub(super) slots: Option<OpenReport>,
 }
@@ -100,14 +100,14 @@ impl Order {
     }
 }
 
-/// What happened at a node between two answers.
+/// The change in a node's counters between two samples.
 struct Change {
     seconds: f64,
     load: LoadReport,
 }
 
 impl Sight {
-    /// What can be said after `before`, and of the first answer without it.
+    /// Computes the values for the sample `now`. Rates need the previous sample, `before`.
     pub(super) fn new(before: Option<&Answer>, now: &Answer, order: Order) -> Sight {
         let report = &now.report;
         let changes: Vec<_> = report.members.iter().map(|member| change(before, now, member)).collect();
@@ -153,7 +153,7 @@ fn change(before: Option<&Answer>, now: &Answer, member: &MemberReport) -> Optio
     let (load, before) = (member.load?, before?);
     let seconds = now.at.saturating_duration_since(before.at).as_secs_f64();
     let same = before.report.members.iter().find(|old| old.node == member.node)?;
-    // Another life counts from zero.
+    // A new incarnation counts from zero.
     let old = if same.generation == member.generation { same.load? } else { LoadReport::default() };
     let since = |now: u64, old: u64| now.saturating_sub(old);
     let mut delivery_times = load.delivery_times;
@@ -190,7 +190,7 @@ fn row(report: &ClusterReport, member: &MemberReport, change: Option<&Change>) -
     }
 }
 
-/// The bound that 99 of 100 are within; `u64::MAX` beyond the last one, `None` if there are none.
+/// The bucket bound of the 99th percentile; `u64::MAX` beyond the last bound, and `None` without observations.
 fn within(counts: &[u64]) -> Option<u64> {
     let all: u64 = counts.iter().sum();
     let mut seen = 0;
@@ -201,13 +201,13 @@ fn within(counts: &[u64]) -> Option<u64> {
     Some(BOUNDS_MS.get(bucket).copied().unwrap_or(u64::MAX))
 }
 
-#[expect(clippy::cast_precision_loss, reason = "what happens in a second is far below 2^53")]
+#[expect(clippy::cast_precision_loss, reason = "counts per second are far below 2^53")]
 fn float(number: u64) -> f64 {
     number as f64
 }
 
-/// Rounded; a rate is never negative.
-#[expect(clippy::cast_possible_truncation, clippy::cast_sign_loss, reason = "what does not fit is cut to what does")]
+/// Rounds a rate, which is never negative.
+#[expect(clippy::cast_possible_truncation, clippy::cast_sign_loss, reason = "the cast saturates")]
 pub(super) fn whole(number: f64) -> u64 {
     number.round() as u64
 }
@@ -222,7 +222,7 @@ pub(super) mod tests {
         util::clock,
     };
 
-    /// Three nodes, `seconds` after the first look.
+    /// A sample of three nodes, taken `seconds` after `start`.
     pub(in crate::cli::top) fn answer(start: Instant, seconds: u64) -> Answer {
         let member = |ordinal: u16| {
             let (number, mut delivery_times) = (u64::from(ordinal), [0; 13]);

@@ -1,44 +1,47 @@
-//! Which nodes have more connections than their share, and how many each may give up.
+//! Plans a rebalance: which nodes have too many connections, and how many each may shed.
 //!
-//! Invariants: nobody gives up what would leave it below the mean, or all together more than was asked for; who is within a
-//! tenth of the mean gives up nothing; nothing is planned while anything about a member is unknown.
+//! Invariants:
+//! - By default no node sheds below the mean. With a limit, all nodes together shed no more than the limit.
+//! - A node within 10 % of the mean sheds nothing.
+//! - No plan is made unless every member is alive and has reported its connection count.
 
 use crate::api::MemberState;
 
-/// A node may have so many hundredths of the mean before it has too many.
+/// A node is overloaded when its connections exceed this percentage of the mean.
 const BAND_PERCENT: u64 = 110;
 
-/// A member as far as it matters here.
+/// The state and connection count of a cluster member.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Has {
     pub(crate) name: String,
     pub(crate) state: MemberState,
-    /// Its connections, if it told.
+    /// Open connections, or `None` if the member did not report them.
     pub(crate) connections: Option<u64>,
 }
 
-/// Who gives up how many.
+/// The number of connections that each node may shed.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Plan {
-    /// Connections of a node if all had the same, rounded up.
+    /// The mean number of connections per node, rounded up.
     pub(crate) mean: u64,
-    /// Who has no more than that has not too many.
+    /// A node with at most this many connections is not overloaded.
     pub(crate) target: u64,
-    /// What each may give up at most, in the order that was given.
+    /// The most connections that each member may shed, in input order.
     pub(crate) limits: Vec<u64>,
 }
 
-/// Spreads what is above the mean, at most `limit` in all; by default each gives up what it has above it.
+/// Divides `limit` among the overloaded nodes in proportion to their excess. Without a limit, each sheds its excess
+/// over the mean.
 ///
 /// # Errors
-/// It cannot be said what would help; the sentence says why.
+/// The reason why no plan can be made.
 pub(crate) fn plan(members: &[Has], limit: Option<u64>) -> Result<Plan, String> {
     if members.len() < 2 {
         return Err("there is no other node to move connections to".to_owned());
     }
     if let Some(Has { name, state, .. }) = members.iter().find(|member| member.state != MemberState::Alive) {
         return Err(format!(
-            "{name} is {}: its clients move anyway; ask again when it is gone or back",
+            "{name} is {}: its clients will move anyway; try again when it has left or recovered",
             state.as_str()
         ));
     }
@@ -53,8 +56,8 @@ pub(crate) fn plan(members: &[Has], limit: Option<u64>) -> Result<Plan, String> 
     let above = |member: &Has| if has(member) > target { has(member) - mean } else { 0 };
     let excess: u64 = members.iter().map(above).sum();
     let share = |member: &Has| match limit {
-        // More than the excess helps where clients come back to where they were. While it has no more than the target a
-        // node tells nobody, whatever its limit.
+        // A limit above the excess helps when clients reconnect to the same node. A node at or below the target
+        // disconnects no clients, whatever its limit.
         Some(limit) if excess > 0 => u128::from(limit) * u128::from(above(member)) / u128::from(excess),
         Some(_) | None => u128::from(above(member)),
     };

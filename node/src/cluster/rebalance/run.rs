@@ -1,8 +1,11 @@
-//! Moving connections of this node to emptier ones, when somebody asks for it.
+//! Moves connections from this node to less loaded nodes, on an operator's request.
 //!
-//! Invariants: one order at a time, with a pace and an end in time; never more than it allows, and nobody once this node is
-//! within the band and its clients had time to come back; it ends at once when this node stops or the cluster changes, since
-//! the order was made for another.
+//! Invariants:
+//! - One command runs at a time. It is paced, has a deadline, and never disconnects more clients than its limit.
+//! - No client is disconnected while this node is at or below the target. The command ends once clients have had time
+//!   to reconnect.
+//! - The command ends immediately if this node shuts down or the membership changes, because its plan is then out of
+//!   date.
 
 use std::{
     sync::{Arc, Mutex, PoisonError},
@@ -28,9 +31,9 @@ use crate::{
 
 const STEP: Duration = Duration::from_millis(50);
 const LOG_PAUSE: Duration = Duration::from_secs(1);
-/// How long clients may take to come back, and maybe to this node.
+/// Time allowed for disconnected clients to reconnect, possibly to this node.
 const RETURN: Duration = Duration::from_secs(3);
-/// How long it may take beyond what was asked for.
+/// How long a rebalance may run beyond its requested duration.
 const LONGER: Duration = Duration::from_secs(60);
 
 #[derive(Clone, Copy, Debug)]
@@ -47,7 +50,7 @@ struct State {
     moving: Moving,
 }
 
-/// See the module.
+/// The pending command and the progress of this node's rebalance.
 pub(crate) struct Rebalancer {
     context: Arc<Context>,
     state: Mutex<State>,
@@ -64,7 +67,7 @@ impl Rebalancer {
         look(&mut self.state.lock().unwrap_or_else(PoisonError::into_inner))
     }
 
-    /// Does what a node asks for, itself or another; how it stands then.
+    /// Handles a rebalance request from this node or a peer, and returns the progress.
     pub(crate) fn handle(&self, balance: Balance) -> Moving {
         match balance {
             Balance::Look => {}
@@ -92,7 +95,7 @@ impl Rebalancer {
         self.with(|state| state.moving.clone())
     }
 
-    /// Carries out one order after the other. Never returns.
+    /// Runs rebalance commands one at a time. Never returns.
     pub(crate) async fn run(&self) {
         let context = &*self.context;
         loop {
@@ -111,7 +114,7 @@ impl Rebalancer {
         }
     }
 
-    /// Tells connections to leave until there is a reason not to; the reason.
+    /// Disconnects clients at the planned pace. Returns the reason why it stopped.
     async fn carry_out(&self, Order { target, limit, over }: Order) -> &'static str {
         let context = &*self.context;
         let (begun, members) = (Instant::now(), members(context));
@@ -154,7 +157,7 @@ impl Rebalancer {
     }
 }
 
-/// Those that own slots, and which life of them.
+/// The slot-owning members, each with the generation that identifies its incarnation.
 fn members(context: &Context) -> Vec<(NodeId, u64)> {
     let view = context.mesh.as_ref().map(mesh::Mesh::view);
     view.iter().flat_map(|view| &view.members).map(|member| (member.node, member.generation)).collect()

@@ -1,6 +1,6 @@
-//! Rules of `[auth]`: somebody can enter, and nobody by accident.
+//! Validation of `[auth]`: some clients must be able to connect, and open access must be explicit.
 //!
-//! Invariant: a setting of tokens that would have no effect is refused, so that nobody believes in it.
+//! Invariant: a token setting that would have no effect is refused, so that operators do not rely on it.
 
 use std::{net::IpAddr, time::Duration};
 
@@ -25,9 +25,9 @@ pub(super) fn check(checker: &mut Checker<'_>) {
         return tokens(checker);
     }
     if checker.config.backend.hooks.has(Hook::Connect) {
-        // The application says who may enter.
+        // The backend's `connect` hook decides which clients may connect.
     } else if !auth.anonymous {
-        let message = "\"auth.anonymous\" = false would let nobody in: nothing says how tokens are checked";
+        let message = "\"auth.anonymous\" = false would let nobody in: no token keys are configured";
         checker.refuse(Code::Conflict, "auth.anonymous", message, WAYS);
     } else if !listen.ip().is_loopback() && !checker.origins.contains_key("auth.anonymous") {
         let message = format!("\"server.listen\" = \"{listen}\" is public and would let everybody in");
@@ -43,7 +43,7 @@ pub(super) fn check(checker: &mut Checker<'_>) {
         ("auth.jwt.issuer", auth.jwt.issuer.is_some()),
     ];
     for (path, _) in useless.into_iter().filter(|(_, is_set)| *is_set) {
-        let message = format!("\"{path}\" has no effect: nothing says how tokens are checked");
+        let message = format!("\"{path}\" has no effect: no token keys are configured");
         checker.refuse(Code::Conflict, path, message, WAYS);
     }
 }
@@ -52,7 +52,7 @@ fn tokens(checker: &mut Checker<'_>) {
     let auth = &checker.config.auth;
     let (path, file) = match (&auth.jwt.key_file, &auth.jwt.jwks) {
         (Some(_), Some(_)) => {
-            let message = "\"auth.jwt.key_file\" and \"auth.jwt.jwks\" both say which keys tokens are checked with";
+            let message = "\"auth.jwt.key_file\" and \"auth.jwt.jwks\" are both set";
             return checker.refuse(Code::Conflict, "auth.jwt.jwks", message, "remove one");
         }
         (Some(file), None) => ("auth.jwt.key_file", file),
@@ -72,20 +72,20 @@ fn tokens(checker: &mut Checker<'_>) {
     }
 }
 
-/// Whoever can put keys into the answer can be anybody.
+/// Checks a JWKS URL. An attacker who can alter its response can impersonate any user.
 fn issuer(checker: &mut Checker<'_>, url: &Url) {
     let host = url.uri().host().unwrap_or_default().trim_matches(['[', ']']);
     let is_here = host == "localhost" || host.parse().is_ok_and(|address: IpAddr| address.is_loopback());
     if !url.is_secure() && !is_here {
         let message = format!(
-            "\"auth.jwt.jwks\" = {} is not encrypted: whoever is in between could sign in as anybody",
+            "\"auth.jwt.jwks\" = {} is not encrypted: an attacker on the network could sign in as any user",
             url.literal()
         );
         checker.refuse(Code::Unsafe, "auth.jwt.jwks", message, "use https, or a file");
     }
     if checker.config.auth.jwt.algorithm.is_symmetric() {
         let message =
-            "\"auth.jwt.jwks\" is a URL, and \"auth.jwt.algorithm\" needs a secret: what is published is none";
+            "\"auth.jwt.jwks\" is a URL, and \"auth.jwt.algorithm\" needs a secret: a published key is not secret";
         checker.refuse(Code::Conflict, "auth.jwt.jwks", message, "set auth.jwt.algorithm to RS256, ES256 or EdDSA");
     }
 }
@@ -107,11 +107,11 @@ fn names(checker: &mut Checker<'_>) {
     }
 }
 
-/// A browser sends a cookie along whichever page asks.
+/// Refuses cookie authentication with all origins allowed, because a browser sends cookies with requests from any page.
 fn cookie(checker: &mut Checker<'_>) {
     if checker.config.auth.cookie.is_some() && checker.config.server.allowed_origins.any {
-        let message =
-            "\"auth.cookie\" and \"server.allowed_origins\" = [\"*\"]: any page could act for whoever opens it";
+        let message = "\"auth.cookie\" and \"server.allowed_origins\" = [\"*\"]: any page could act as the user who opens \
+             it";
         checker.refuse(Code::Unsafe, "auth.cookie", message, "name the origins whose pages may connect");
     }
 }

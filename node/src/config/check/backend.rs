@@ -1,4 +1,4 @@
-//! Rules of `[backend]`.
+//! Validation of `[backend]`.
 
 use std::time::Duration;
 
@@ -33,7 +33,7 @@ pub(super) fn check(checker: &mut Checker<'_>) {
     );
 }
 
-/// Where to call and what about: one without the other would have no effect.
+/// Requires a URL and its list of hooks or events to be set together, because either has no effect alone.
 fn both_or_none(checker: &mut Checker<'_>, (url, to): (&str, &Option<Url>), (list, is_empty): (&str, bool)) {
     match (to, is_empty) {
         (None, true) => {}
@@ -42,7 +42,7 @@ fn both_or_none(checker: &mut Checker<'_>, (url, to): (&str, &Option<Url>), (lis
             checker.refuse(Code::Conflict, list, message, "for example \"http://127.0.0.1:4000/hooks\"");
         }
         (Some(_), true) => {
-            let message = format!("\"{url}\" would never be called: \"{list}\" names nothing");
+            let message = format!("\"{url}\" would never be called: \"{list}\" is empty");
             checker.refuse(Code::Conflict, url, message, "");
         }
         (Some(_), false) => secret(checker, url),
@@ -54,7 +54,7 @@ fn secret(checker: &mut Checker<'_>, url: &str) {
         Some(file) => checker.key_file("backend.secret_file", file),
         None => {
             let message =
-                format!("\"{url}\" needs \"backend.secret_file\": the application knows calls by their signature");
+                format!("\"{url}\" needs \"backend.secret_file\": the application verifies calls by their signature");
             let hint = "make one: head -c 32 /dev/urandom | base64";
             checker.refuse(Code::Conflict, url, message, hint);
         }

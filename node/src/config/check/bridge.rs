@@ -1,6 +1,7 @@
-//! Rules of `[bridge.redis]`: names that exist, files that can be read.
+//! Validation of `[bridge.redis]`: its namespaces must exist, and its files must be readable.
 //!
-//! Invariants: without an address nothing is checked, since nothing is used; what is in the password file is in no message.
+//! Invariants: nothing is checked without a URL, because the bridge is then off. The password never appears in a
+//! message.
 
 use super::{Checker, Code, quote};
 use crate::{
@@ -8,10 +9,10 @@ use crate::{
     util::http_client::tls,
 };
 
-/// Longest prefix of channels in bytes.
+/// Maximum length of the channel prefix in bytes.
 const PREFIX_BYTES_MAX: usize = 64;
 
-/// Appends every rule that the bridge breaks.
+/// Appends a problem for every rule that the bridge settings break.
 pub(super) fn check(checker: &mut Checker<'_>) {
     let config = checker.config;
     let redis = &config.bridge.redis;

@@ -1,6 +1,6 @@
-//! Rules of `[[namespace]]`: names, patterns, and permissions that could never be used.
+//! Validation of `[[namespace]]`: names, patterns, and permissions that could never be used.
 //!
-//! Invariants: a permission or a number that would have no effect is refused, so that nobody believes in it.
+//! Invariant: a setting that would have no effect is refused, so that operators do not rely on it.
 
 use std::{collections::BTreeSet, time::Duration};
 
@@ -8,7 +8,7 @@ use super::{Checker, Code, HISTORY_SIZE_MAX, HISTORY_TTL_MAX, HISTORY_TTL_MIN, q
 use crate::config::{Class, HistoryRule, Namespace, Recovery, RoomRule, Who, namespace::MAX_NAMES};
 
 const RECOVERY_WINDOW_MIN: Duration = Duration::from_secs(1);
-/// A record is kept twice as long.
+/// The longest recovery window. Recovery records are retained for twice this time.
 const RECOVERY_WINDOW_MAX: Duration = Duration::from_secs(300);
 
 /// Appends every rule that a namespace breaks.
@@ -78,7 +78,7 @@ fn pattern<'a>(checker: &mut Checker<'_>, at: &str, rule: &'a RoomRule, patterns
     }
 }
 
-/// What a namespace allows and nobody could ever use.
+/// Refuses namespace permissions that no client could use.
 fn useless(checker: &mut Checker<'_>, at: &str, namespace: &Namespace) {
     if namespace.allow_broadcast == Who::Member {
         let message = "\"allow_broadcast\" = \"member\" means nothing: a broadcast has no room to be a member of";
@@ -89,7 +89,7 @@ fn useless(checker: &mut Checker<'_>, at: &str, namespace: &Namespace) {
     useless_in_rooms(checker, at, namespace, [Some(allow_join), Some(allow_history), Some(allow_presence)]);
 }
 
-/// What a namespace, or a rule for some of its rooms, allows and nobody could ever use.
+/// Refuses room permissions that no client could use, in a namespace or in a room rule.
 fn useless_in_rooms(checker: &mut Checker<'_>, at: &str, namespace: &Namespace, allow: [Option<Who>; 3]) {
     let [join, history, presence] = allow;
     if join == Some(Who::Member) {

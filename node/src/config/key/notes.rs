@@ -8,15 +8,15 @@ use crate::config::{
     value::{Node, Raw, Setting},
 };
 
-/// Where a value was found.
+/// A raw value with its key path and origin.
 pub(in crate::config) struct Entry {
-    /// Path of its key; rows of repeated tables are counted: `namespace[0].allow_join`.
+    /// The key path, with row indexes for repeated tables: `namespace[0].allow_join`.
     pub(in crate::config) path: String,
     pub(in crate::config) raw: Raw,
     pub(in crate::config) origin: Origin,
 }
 
-/// What reading leaves behind besides values.
+/// The origins and problems collected while reading.
 #[derive(Default)]
 pub(in crate::config) struct Notes {
     pub(in crate::config) origins: BTreeMap<String, Origin>,
@@ -24,7 +24,7 @@ pub(in crate::config) struct Notes {
 }
 
 impl Notes {
-    /// Reads a value, or says why it is none.
+    /// Parses an entry into `value`, or records a problem.
     pub(in crate::config) fn set<V: Setting>(&mut self, value: &mut V, entry: &Entry) {
         match V::read(&entry.raw) {
             Ok(read) => *value = read,
@@ -52,7 +52,8 @@ impl Notes {
         self.origins.insert(path.clone(), entry.origin.clone());
     }
 
-    /// Reads a table whose keys are below `base.1`, which itself stands at `base.0` in the file.
+    /// Reads a TOML table. `base.0` is the path of the enclosing row in the file, and `base.1` the table's key prefix
+    /// within that row.
     pub(in crate::config) fn read_table<T>(
         &mut self,
         target: &mut T,

@@ -1,4 +1,5 @@
-//! Files and variables as people type and save them give the configuration of a clean file, or a message with the cause.
+//! Tests that common variations in files and variables load like the clean form, or fail with an error that names the
+//! cause.
 
 use super::*;
 
@@ -107,7 +108,7 @@ fn a_variable_that_resembles_a_key_is_reported_with_the_right_name() {
     }
     let problems = from_environment("STARLING_AUTH__JWT_KEY_FILE", "key").unwrap_err();
     assert!(problems[0].contains("STARLING_AUTH__JWT__KEY_FILE"), "{problems:?}");
-    // Those of the command line, and those that Kubernetes sets for a service named "starling".
+    // Variables used in shell commands, and those that Kubernetes sets for a service named "starling".
     for name in ["STARLING_API", "STARLING_KEY", "STARLING_PORT", "STARLING_SERVICE_HOST"] {
         assert_eq!(from_environment(name, "x").unwrap().warnings, [], "{name}");
     }

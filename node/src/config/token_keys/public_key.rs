@@ -1,6 +1,7 @@
-//! Finds public keys in the formats in which issuers hand them out.
+//! Parses public keys in the formats that issuers distribute.
 //!
-//! The same knowledge keeps a public key from being used as an HMAC secret, which would let anyone sign tokens.
+//! It also recognizes those formats in order to refuse a public key as an HMAC secret, which would let anyone sign
+//! tokens.
 
 use base64::{Engine, engine::general_purpose::STANDARD_PAD_INDIFFERENT};
 use rustls_pki_types::{CertificateDer, SubjectPublicKeyInfoDer, alg_id, pem::PemObject};
@@ -13,10 +14,10 @@ use crate::{
     },
 };
 
-/// The keys in a file of public keys and certificates, in the form that `ring` takes for `algorithm`.
+/// Extracts the keys from a file of public keys and certificates, in the encoding that `ring` expects for `algorithm`.
 ///
 /// # Errors
-/// The rest of a sentence that begins with the file's name.
+/// A message that the caller prefixes with the file's name.
 pub(super) fn read(content: &[u8], algorithm: Algorithm) -> Result<Vec<Vec<u8>>, String> {
     let infos = match without_armor(content) {
         Some(info) => vec![info],
@@ -25,11 +26,11 @@ pub(super) fn read(content: &[u8], algorithm: Algorithm) -> Result<Vec<Vec<u8>>,
     if infos.is_empty() {
         return Err(format!("holds no public key (-----BEGIN PUBLIC KEY-----) and no certificate{}", advice(content)));
     }
-    let other = || format!("holds a public key that is none for {}", algorithm.as_str());
+    let other = || format!("holds a public key that is not suitable for {}", algorithm.as_str());
     infos.iter().map(|info| key_in(info, algorithm).ok_or_else(other)).collect()
 }
 
-/// What the content of a secret's file is, if it is an asymmetric key or a certificate.
+/// Names the format if the content of a secret's file is really an asymmetric key or a certificate.
 pub(super) fn recognize(content: &[u8]) -> Option<&'static str> {
     const TEXT_FORMATS: [(&str, &str); 7] = [
         ("-----BEGIN ", "a PEM key"),
@@ -41,7 +42,7 @@ pub(super) fn recognize(content: &[u8]) -> Option<&'static str> {
         ("<RSAKeyValue>", "an XML key"),
     ];
     let in_text = |text: &[u8]| TEXT_FORMATS.iter().find(|(mark, _)| contains(text, mark)).map(|(_, name)| *name);
-    // Kubernetes secrets and CI variables are often encoded once more.
+    // Kubernetes secrets and CI variables often have an extra layer of base64.
     in_text(content)
         .or_else(|| in_text(&decode_base64(content)?))
         .or_else(|| without_armor(content).map(|_| "a public key"))
@@ -85,7 +86,7 @@ fn in_pem(pem: &[u8]) -> Result<Vec<Vec<u8>>, String> {
     Ok(infos)
 }
 
-/// How to get a usable file from this one.
+/// A hint on how to convert the file into a usable format, or an empty string.
 fn advice(content: &[u8]) -> &'static str {
     if contains(content, "PRIVATE KEY-----") {
         ", but a private key; extract the public one with: openssl pkey -in FILE -pubout"
@@ -106,7 +107,7 @@ fn split(info: &[u8]) -> Option<(Vec<u8>, Vec<u8>)> {
     parsed.ok().map(|(kind, (key, _))| (kind.value().to_vec(), key))
 }
 
-/// The key inside a SubjectPublicKeyInfo, if it is one for this algorithm.
+/// Extracts the key from a SubjectPublicKeyInfo, if its type matches `algorithm`.
 fn key_in(info: &[u8], algorithm: Algorithm) -> Option<Vec<u8>> {
     let wanted = match algorithm {
         Algorithm::Rs256 => alg_id::RSA_ENCRYPTION,

@@ -1,7 +1,9 @@
-//! Looks at the cluster for those who are in the namespace, and shows it to them.
+//! Polls the cluster and sends the changes to the connected Admin UI pages.
 //!
-//! Invariants: one look serves them all, every `LOOK_EVERY` and when something was ordered; nobody there, no look; a look ends in
-//! time whatever other nodes do.
+//! Invariants:
+//! - One snapshot serves all pages. It is taken every `POLL_INTERVAL` and after each command.
+//! - Nothing is polled while no page is connected.
+//! - Taking a snapshot completes in bounded time, even if other nodes do not reply.
 
 use std::{mem, sync::Arc, sync::PoisonError, time::Duration};
 
@@ -22,14 +24,14 @@ use crate::{
     util::clock,
 };
 
-/// The page takes a server that it did not hear of for ten seconds for a sick one.
+/// How often the cluster is polled. The page shows a server as unhealthy after ten seconds without statistics.
 const LOOK_EVERY: Duration = Duration::from_secs(2);
-/// Pages that are served at once.
+/// The most pages that one node serves at once.
 const GUESTS_MAX: usize = 32;
-/// Namespaces shown of those that exist through a pattern. Each costs one request to every node at every look.
+/// The most namespaces shown of those that exist through a pattern. Each costs one request to every node per poll.
 const MATCHED_NAMESPACES_MAX: usize = 100;
 
-/// Attends to whoever comes, for as long as the node lives.
+/// Serves the Admin UI pages connected to this node. Never returns.
 pub(crate) async fn attend(context: &Arc<Context>, visits: &Visits, keys: &Arc<Keys>) {
     let (node, cluster) = (Node::new(context.clone()), Cluster::new(context.clone()));
     let mut guests: Vec<(String, Board)> = Vec::new();
@@ -37,7 +39,7 @@ pub(crate) async fn attend(context: &Arc<Context>, visits: &Visits, keys: &Arc<K
         if guests.is_empty() {
             visits.look.notified().await;
         } else {
-            // Whether it was the time or somebody's wish, it is time to look.
+            // Poll after the interval, or earlier if a refresh was requested.
             let _ = timeout(LOOK_EVERY, visits.look.notified()).await;
         }
         let newcomers = mem::take(&mut *visits.newcomers.lock().unwrap_or_else(PoisonError::into_inner));
@@ -46,8 +48,8 @@ pub(crate) async fn attend(context: &Arc<Context>, visits: &Visits, keys: &Arc<K
             continue;
         }
         for (socket, _) in guests.drain(GUESTS_MAX.min(guests.len())..) {
-            tracing::warn!("more than {GUESTS_MAX} Admin UIs look by this node; the last one is sent away");
-            // If it cannot be called it is gone.
+            tracing::warn!("Admin UI connection limit ({GUESTS_MAX}) reached; disconnecting the newest");
+            // The call fails only if the socket has already disconnected.
             let _ = node.call(&socket, |socket| socket.disconnect());
         }
         let sight = look(context, &node, &cluster).await;
@@ -61,7 +63,7 @@ pub(crate) async fn attend(context: &Arc<Context>, visits: &Visits, keys: &Arc<K
 }
 
 async fn look(context: &Context, node: &Node, cluster: &Cluster) -> Sight {
-    // All are asked before the first answer is awaited.
+    // Send all requests before awaiting the first reply.
     let settings = context.settings().clone();
     let written = || settings.config.namespaces.iter().filter(|entry| !entry.is_pattern()).map(|entry| &entry.name);
     let matched = settings.policy.matched_namespaces(MATCHED_NAMESPACES_MAX);
@@ -74,7 +76,7 @@ async fn look(context: &Context, node: &Node, cluster: &Cluster) -> Sight {
         let seen = match answer.await {
             Ok(listed) => Seen { name: name.clone(), whole: listed.unheard.is_empty(), sockets: listed.sockets },
             Err(why) => {
-                tracing::debug!(%why, namespace = name, "the Admin UI sees nothing new");
+                tracing::debug!(%why, namespace = name, "could not list the sockets of a namespace for the Admin UI");
                 Seen { name: name.clone(), whole: false, sockets: Vec::new() }
             }
         };
@@ -83,23 +85,23 @@ async fn look(context: &Context, node: &Node, cluster: &Cluster) -> Sight {
     Sight { now_ms: clock::wall_ms(), members, namespaces }
 }
 
-/// Tells one page; whether it is there, and still may be.
+/// Sends events to one page. Returns whether the page is still connected and authorized.
 async fn tell(keys: Arc<Keys>, node: &Node, socket: &str, telling: Vec<Telling>) -> bool {
     let (told, heard) = oneshot::channel();
     let called = node.call(socket, move |socket| {
         if role(&keys, socket).is_none() {
             tracing::info!(
                 namespace = ADMIN_UI_NAMESPACE,
-                "a key or its time has ended; whoever had it has to sign in again"
+                "an Admin UI session expired or its key was removed; the user must sign in again"
             );
             return socket.disconnect();
         }
         for Telling { event, args } in telling {
             if let Err(error) = socket.emit(event, &Args::text(args)) {
-                tracing::error!(%error, event, "the Admin UI cannot be told");
+                tracing::error!(%error, event, "could not send an event to the Admin UI");
             }
         }
-        // Who waits is the loop above, or the node ends.
+        // The receiver is dropped only when the node shuts down.
         let _ = told.send(());
     });
     called.is_ok() && heard.await.is_ok()

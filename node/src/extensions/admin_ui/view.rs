@@ -1,7 +1,9 @@
-//! What one page knows, and what it has to be told next.
+//! Computes the events that bring one Admin UI page up to date with a snapshot of the cluster.
 //!
-//! Invariants: at most about `TURN_BYTES_MAX` are told at once, and the rest the next time, so that a large cluster does not make
-//! the page a slow consumer; a socket that was not seen because its node was not heard is still there.
+//! Invariants:
+//! - One update has at most about `UPDATE_BYTES_MAX`, and the rest follows in later updates, so that a large cluster
+//!   does not make the page a slow consumer.
+//! - A socket that is missing from a snapshot because its node did not reply stays listed.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -9,22 +11,22 @@ use serde_json::{Value, json};
 
 use crate::{api::MemberReport, shard::handler::SocketInfo};
 
-/// Half of what may wait for a connection by default (`limits.queue_bytes`).
+/// The size limit of one update: half of a connection's default send queue (`limits.queue_bytes`).
 const TURN_BYTES_MAX: usize = 128 * 1024;
 
-/// The cluster at one moment.
+/// A snapshot of the cluster's nodes and sockets.
 pub(super) struct Sight {
-    /// Unix milliseconds.
+    /// The time of the snapshot in Unix milliseconds.
     pub(super) now_ms: u64,
     pub(super) members: Vec<MemberReport>,
     pub(super) namespaces: Vec<Seen>,
 }
 
-/// What was seen of a namespace.
+/// The sockets of one namespace in a snapshot.
 pub(super) struct Seen {
     pub(super) name: String,
     pub(super) sockets: Vec<SocketInfo>,
-    /// All nodes were heard.
+    /// Whether all nodes replied.
     pub(super) whole: bool,
 }
 
@@ -35,21 +37,21 @@ pub(super) struct Telling {
     pub(super) args: String,
 }
 
-/// See the module.
+/// The state that has been sent to one page.
 #[derive(Default)]
 pub(super) struct Board {
     begun: bool,
-    /// Sockets by namespace and id.
+    /// The sockets that the page shows, by namespace and id.
     known: BTreeMap<(String, String), Known>,
 }
 
-/// What the page knows of a socket that can change.
+/// The mutable properties of a socket, as last sent to the page.
 struct Known {
     rooms: BTreeSet<String>,
     transport: Option<String>,
 }
 
-/// What is told in one turn.
+/// The events of one update.
 #[derive(Default)]
 struct Turn {
     told: Vec<Telling>,
@@ -75,11 +77,11 @@ impl Known {
 }
 
 impl Board {
-    /// What the page has to be told now.
+    /// Returns the events that update the page to `snapshot`.
     pub(super) fn turn(&mut self, sight: &Sight) -> Vec<Telling> {
         let mut turn = Turn::default();
         for member in &sight.members {
-            // Of one that says nothing nothing is told: the page then says that it is sick.
+            // Send no statistics for a node that did not reply, so that the page shows it as unhealthy.
             if let Some(connections) = member.connections {
                 turn.tell("server_stats", json!([stats(member, connections, sight.now_ms)]).to_string());
             }
@@ -99,8 +101,8 @@ impl Board {
         turn.told
     }
 
-    /// Tells everything anew: the page forgets what it showed before its connection broke, and opens the first namespace that
-    /// has a socket. So this is said until there is one.
+    /// Sends the initial socket list, which replaces what the page showed before it reconnected. The page opens the
+    /// first namespace with a socket, so the list is resent until it has one.
     fn begin(&mut self, sight: &Sight, turn: &mut Turn) {
         let (mut sockets, mut bytes) = (Vec::new(), 0);
         let all = sight.namespaces.iter().flat_map(|seen| seen.sockets.iter().map(|socket| (&*seen.name, socket)));
@@ -117,7 +119,7 @@ impl Board {
         turn.tell("all_sockets", format!("[[{}]]", sockets.join(",")));
     }
 
-    /// Tells of sockets that are gone.
+    /// Adds the events for sockets that have disconnected.
     fn take_leave(&mut self, seen: &Seen, turn: &mut Turn) {
         if !seen.whole {
             return;
@@ -135,7 +137,7 @@ impl Board {
         });
     }
 
-    /// Tells of a socket, or of what changed with it.
+    /// Adds the events for a new or changed socket.
     fn meet(&mut self, namespace: &str, socket: &SocketInfo, now_ms: u64, turn: &mut Turn) {
         let (id, now) = (&socket.id, Known::of(socket));
         let Some(before) = self.known.get(&(namespace.to_owned(), id.clone())) else {
@@ -156,15 +158,15 @@ impl Board {
     }
 }
 
-/// A member as the page lists servers. It has a column for the id of the process too, which nobody here knows of others.
+/// Builds the `server_stats` of a node. The process id is omitted, because it is unknown for other nodes.
 fn stats(member: &MemberReport, clients: u64, now_ms: u64) -> Value {
-    // A generation is the time of the start, or later if the clock was set back since (`persistence::Opened`).
+    // A generation is the node's start time, or later if the clock was set back.
     let uptime = now_ms.saturating_sub(member.generation) / 1_000;
     let host = member.address.as_ref().unwrap_or(&member.node);
     json!({"serverId": member.node, "hostname": host, "uptime": uptime, "clientsCount": clients})
 }
 
-/// A socket as the page lists it. What its client said when it connected stays where it is.
+/// Serializes a socket for the page. The handshake's headers and query are withheld.
 fn shown(namespace: &str, socket: &SocketInfo, now_ms: u64) -> Value {
     let SocketInfo { id, user, info, rooms, connection } = socket;
     let connection = connection.as_ref();
@@ -206,7 +208,7 @@ mod tests {
         Sight { now_ms: 9_000, members: Vec::new(), namespaces: vec![Seen { name: "/".to_owned(), sockets, whole }] }
     }
 
-    /// Events with their arguments, as one text each.
+    /// Runs one update and formats each event with its arguments.
     fn told(board: &mut Board, sight: &Sight) -> Vec<String> {
         board.turn(sight).into_iter().map(|Telling { event, args }| format!("{event} {args}")).collect()
     }

@@ -38,7 +38,8 @@ pub(super) enum Action {
         event: Name,
         args: Args,
     },
-    /// The arguments default to what the function makes of the socket at that moment.
+    /// An ack for the client. Without explicit arguments, the function builds them from the socket when the action
+    /// runs.
     Ack(Ack, Option<Args>, fn(&Socket<'_>) -> String),
     Disconnect,
 }
@@ -57,7 +58,7 @@ struct Sequence {
     actions: VecDeque<Action>,
     /// The rooms and sockets that earlier actions have published to.
     published: IndexSet<ByteString>,
-    /// The recipients of the next action have received all of that.
+    /// Whether the recipients of the next action have received everything in `published`.
     flushed: bool,
     /// Dropped with the sequence, which signals its end.
     _running: oneshot::Sender<()>,
@@ -114,7 +115,7 @@ impl Sequence {
         }
     }
 
-    /// Only messages within a single room keep their order by themselves.
+    /// Whether a publish to `to` could overtake an earlier one. Only messages within a single room are ordered.
     fn could_overtake(&self, to: &[Name]) -> bool {
         self.published.iter().any(|earlier| !matches!(to, [room] if **room == **earlier))
     }

@@ -1,8 +1,12 @@
-//! Who was lost with another node: the heir has its will, and tells the application.
+//! The receiving side of socket backups. When a node fails, its backup node sends the `socket.disconnected` webhooks
+//! for its sockets.
 //!
-//! Invariants: a node is mourned once, when it has been gone for `cluster.presence_ghost`, so that a cut is no end; who came back
-//! on another node meanwhile had not gone; a will is forgotten when its node has another heir, and all of them take a bounded
-//! number of sockets.
+//! Invariants:
+//! - A node's sockets are reported once, after the node has been down for `cluster.presence_grace`, so that a short
+//!   partition is not reported.
+//! - A socket that was recovered on another node in the meantime is not reported.
+//! - A backup is discarded when its node has switched to another backup node.
+//! - The total number of sockets in all backups is bounded.
 
 use std::{
     collections::{BTreeMap, HashMap},
@@ -29,25 +33,25 @@ use crate::{
     util::clock,
 };
 
-/// How often it is looked who lives.
+/// How often the backups are checked against the cluster's membership.
 const ROUND: Duration = Duration::from_millis(500);
-/// A living node that has said nothing for so long has another heir.
+/// A live node that sends no update for this long has switched to another backup node.
 const SILENCE_MAX: Duration = Duration::from_secs(30);
-/// Sockets of all wills together: about 200 MB. Of those beyond nobody will be told.
+/// The most sockets in all backups together, about 200 MB. Further sockets get no webhook if their node fails.
 const SOCKETS_MAX: usize = 1_000_000;
-/// Sockets that are looked for at once, and how long nodes may take to say that they have one.
+/// The number of sockets per cluster-wide lookup. `LOOKUP_TIMEOUT` is how long nodes have to reply.
 const SOUGHT: usize = 64;
 const PATIENCE: Duration = Duration::from_secs(2);
 
-/// The wills of other nodes, by the process that left each.
+/// The socket backups of other nodes, by node and generation.
 #[derive(Default)]
 pub(super) struct Wills(Mutex<BTreeMap<(NodeId, u64), Testament>>);
 
-/// What one process left.
+/// The socket backup of one incarnation of a node.
 struct Testament {
     sockets: HashMap<String, Left>,
     heard: Instant,
-    /// Since when it is gone.
+    /// When the node was first seen to be down. `None` while it is up.
     gone: Option<Instant>,
 }
 
@@ -66,12 +70,13 @@ impl Wills {
         }
         let room = SOCKETS_MAX.saturating_sub(others);
         if here.len() > room {
-            tracing::error!(node = %from, "more sockets than this node can remember for others: of some nobody will be told that they were lost");
+            tracing::error!(node = %from, "socket backup is full; some `socket.disconnected` webhooks will be lost if that node fails");
         }
         will.sockets.extend(here.into_iter().take(room).map(|left| (left.id.clone(), left)));
     }
 
-    /// Takes the wills out of those who have been gone for so long.
+    /// Removes the backups of nodes that have been down for `grace` and returns their sockets. Also discards stale
+    /// backups of live nodes.
     fn open(&self, view: &View, ghost: Duration, now: Instant) -> Vec<Left> {
         let mut wills = self.wills();
         let mut lost = Vec::new();
@@ -101,21 +106,21 @@ fn is_alive(view: &View, node: NodeId, generation: u64) -> bool {
 }
 
 impl Webhooks {
-    /// Another node says what its heir has to know; the answer. `None` if it said nothing that can be read.
+    /// Applies a backup update from another node and returns the reply. `None` if the update is malformed.
     pub(crate) fn inherit(&self, from: NodeId, said: &[u8]) -> Option<Vec<u8>> {
         self.wills.take(from, serde_json::from_slice(said).ok()?, clock::now());
         Some(Vec::new())
     }
 
     fn mourn(&self, lost: &Left) {
-        // Whoever is told twice, by two heirs, knows it by this.
+        // The id is deterministic, so the backend can detect a duplicate from a second backup node.
         let name = format!("lost-{}", lost.id);
         let event = self.event(Webhook::Disconnected, &lost.namespace, Some(&name)).text("socket", &lost.id);
         self.enqueue(std::iter::once(event.maybe("user", lost.user.as_deref()).json("inferred", "true").into()));
     }
 }
 
-/// Tells of those who were lost with other nodes, for as long as this one lives.
+/// Sends `socket.disconnected` webhooks for the sockets of failed nodes. Never returns.
 pub(crate) async fn attend(context: &Context, webhooks: Option<&Webhooks>) {
     let (Some(webhooks), Some(mesh)) = (webhooks, &context.mesh) else {
         return std::future::pending().await;
@@ -125,7 +130,7 @@ pub(crate) async fn attend(context: &Context, webhooks: Option<&Webhooks>) {
         let ghost = context.settings().config.cluster.presence_ghost;
         let lost = webhooks.wills.open(&mesh.view(), ghost, clock::now());
         if !lost.is_empty() {
-            tracing::warn!(sockets = lost.len(), "a node is gone, and its sockets with it: the application is told");
+            tracing::warn!(sockets = lost.len(), "a node failed; sending webhooks for its lost sockets");
         }
         for some in lost.chunks(SOUGHT) {
             let back = those_back(context, some).await;
@@ -134,7 +139,7 @@ pub(crate) async fn attend(context: &Context, webhooks: Option<&Webhooks>) {
     }
 }
 
-/// The ids of those who are on some node again: their clients could come back to them.
+/// Returns the ids of those `lost` sockets whose clients have recovered them on some node.
 async fn those_back(context: &Context, lost: &[Left]) -> Vec<String> {
     let mut sought: BTreeMap<&str, Audience> = BTreeMap::new();
     for left in lost.iter().filter(|left| context.settings().policy.recovery(&left.namespace) != Recovery::Off) {
@@ -183,9 +188,9 @@ mod tests {
         wills.take(NodeId(1), part(false, &["c"], &["a"]), start);
         let (alive, down) = (view(7, MemberState::Suspect), view(7, MemberState::Down));
         assert_eq!(wills.open(&down, GHOST, start), []);
-        assert_eq!(wills.open(&alive, GHOST, start + GHOST), [], "it was a cut");
+        assert_eq!(wills.open(&alive, GHOST, start + GHOST), [], "the partition healed in time");
         assert_eq!(wills.open(&down, GHOST, start + GHOST), []);
-        // Another process under its name is not it.
+        // A restarted node is a different incarnation, so the old one still counts as down.
         let mut lost = wills.open(&view(8, MemberState::Alive), GHOST, start + 2 * GHOST);
         lost.sort_by(|a, b| a.id.cmp(&b.id));
         assert_eq!(lost, [left("b"), left("c")]);

@@ -1,42 +1,43 @@
-//! Whether a backend is worth asking: one that does not answer is left alone for a while, then asked once.
+//! A circuit breaker for hook calls. An unavailable backend is not called for a while, then probed with one call.
 //!
-//! Invariants: it opens after so many failures without an answer between them, so that no single client can open it while
-//! others are served; half open, one question is out at a time; any answer closes it, and what was asked before it opened
-//! does not keep it open.
+//! Invariants:
+//! - The breaker opens only after consecutive failures, so one client cannot open it while others are served.
+//! - While it is half open, one call is in flight at a time.
+//! - Any reply closes it, and failures of calls that started before it opened do not keep it open.
 
 use std::time::{Duration, Instant};
 
-/// Failures in a row that open it.
+/// The number of consecutive failures that opens the breaker.
 const FAILURES_MAX: u32 = 10;
-/// How long it stays open the first time; twice as long each time after that.
+/// How long the breaker stays open the first time. The pause doubles after each failed probe.
 const FIRST_PAUSE: Duration = Duration::from_millis(250);
-/// At most so long: a backend that is back is noticed by then, if somebody asks.
+/// The longest pause, which bounds how long a recovered backend goes unnoticed while calls arrive.
 const PAUSE_MAX: Duration = Duration::from_secs(4);
 
-/// See the module.
+/// The circuit breaker of one backend.
 #[derive(Debug)]
 pub(super) struct Breaker {
     state: State,
     failures: u32,
     pause: Duration,
-    /// Counts how often it opened.
+    /// The number of times that the breaker has opened.
     round: u32,
 }
 
-/// Leave to ask one question.
+/// Permission to make one call.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Leave {
     round: u32,
 }
 
-/// How a breaker stands.
+/// The state of a circuit breaker.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum State {
-    /// Everybody may ask.
+    /// All calls are allowed.
     Closed,
-    /// Nobody may until then.
+    /// No calls are allowed until the given time.
     Open { until: Instant },
-    /// Somebody asks, and the others wait for what comes of it.
+    /// One probe call is in flight, and other calls are refused.
     HalfOpen,
 }
 
@@ -49,7 +50,7 @@ impl Breaker {
         self.state
     }
 
-    /// Whether a question may be asked now. Whoever gets leave tells what came of it.
+    /// Returns a permit if a call is allowed now. The caller must report the call's outcome.
     pub(super) fn ask(&mut self, now: Instant) -> Option<Leave> {
         let leave = Leave { round: self.round };
         match self.state {
@@ -62,12 +63,12 @@ impl Breaker {
         }
     }
 
-    /// It answered, whatever it said.
+    /// Records that the backend replied, with any content, and closes the breaker.
     pub(super) fn handle_answer(&mut self) {
         *self = Breaker { round: self.round, ..Breaker::new() };
     }
 
-    /// It did not answer.
+    /// Records that a call found the backend unavailable.
     pub(super) fn handle_failure(&mut self, leave: Leave, now: Instant) {
         if leave.round != self.round {
             return;

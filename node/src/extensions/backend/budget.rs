@@ -4,7 +4,7 @@
 
 use std::sync::atomic::{AtomicUsize, Ordering};
 
-/// An item of more bytes is large. With the default `socketio.max_payload` none is.
+/// Items above this size use the budget for large items. With the default `socketio.max_payload` there are none.
 const LARGE_BYTES: usize = 2 * 1024 * 1024;
 const ORDINARY_BYTES_MAX: usize = 16 * 1024 * 1024;
 const LARGE_BYTES_MAX: usize = 256 * 1024 * 1024;

@@ -1,6 +1,6 @@
-//! Who carries calls to the application: signed, each with a name of its own, on a thread of their own.
+//! Signs and posts requests to the backend, and generates their unique ids.
 //!
-//! Invariant: shards neither sign nor wait.
+//! Invariant: this work runs on its own thread, so shards neither sign requests nor wait for them.
 
 use std::sync::{
     Arc,
@@ -22,12 +22,12 @@ use crate::{
     },
 };
 
-/// See the module.
+/// The signing secret and the runtime that hook calls and webhooks share.
 pub(super) struct Courier {
     secret: Secret,
     pub(super) node: String,
     generation: u64,
-    /// Names given so far.
+    /// The number of ids generated so far.
     named: AtomicU64,
     runtime: Handle,
     tasks: TaskTracker,
@@ -35,10 +35,10 @@ pub(super) struct Courier {
 }
 
 impl Courier {
-    /// Starts the thread; `None` if there is no secret, and so nobody to talk to.
+    /// Starts the backend thread. `None` if no secret is configured, in which case there is no backend.
     ///
     /// # Errors
-    /// A sentence that says why the secret cannot serve, or that there can be no thread.
+    /// A message that explains why the secret is unusable or the thread could not start.
     pub(super) fn start(
         config: &Config,
         generation: u64,
@@ -62,23 +62,23 @@ impl Courier {
         Ok(Some(courier))
     }
 
-    /// Runs a task on the thread, whoever waits for it.
+    /// Runs a task on the backend thread. The task continues even if its handle is dropped.
     pub(super) fn spawn<T: Send + 'static>(&self, task: impl Future<Output = T> + Send + 'static) -> JoinHandle<T> {
         self.tasks.spawn_on(task, &self.runtime)
     }
 
-    /// A name that nothing else has: whoever gets it twice was sent the same thing twice.
+    /// Generates a cluster-wide unique id, by which the backend can detect duplicates.
     pub(super) fn name(&self) -> String {
         format!("{}-{}-{}", self.node, self.generation, self.named.fetch_add(1, Ordering::Relaxed))
     }
 
-    /// Sends a body with its proof.
+    /// Signs a body and posts it.
     pub(super) async fn post(&self, to: &Client, body: String) -> Result<Answer, HttpError> {
         let proof = self.secret.sign(clock::wall_ms() / 1_000, body.as_bytes());
         to.post(proof, Bytes::from(body)).await
     }
 
-    /// Keeps the secret that of the files, for as long as the node lives.
+    /// Reloads the secret whenever its files change. Never returns.
     async fn watch_secret(&self) {
         let reloads = &self.metrics.backend_secret_reloads;
         file_watch::watch("the secret of the backend", reloads, async || self.secret.look()).await;

@@ -29,7 +29,7 @@ pub(crate) enum Failure {
 }
 
 impl Failure {
-    /// The label of the metric.
+    /// The result label of this failure in the metrics.
     pub(super) fn result(&self) -> HookResult {
         match self {
             Failure::Overloaded => HookResult::Overloaded,
@@ -58,7 +58,7 @@ impl Failure {
         }
     }
 
-    /// What the operator should check.
+    /// A hint for the log on what the operator should check.
     pub(super) fn hint(&self) -> &'static str {
         match self {
             Failure::Overloaded | Failure::Http(HttpError::Timeout(_)) => "see backend.timeout and backend.concurrency",

@@ -20,7 +20,8 @@ use crate::{
     },
 };
 
-/// A reply. An empty one leaves a decision to the configuration, and marks an event as handled.
+/// The backend's reply to a hook call. An empty reply leaves a decision to the configuration, and marks an event as
+/// handled.
 #[derive(Debug, Default, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub(crate) struct Answer {
@@ -32,14 +33,14 @@ pub(crate) struct Answer {
     join: Option<Vec<Name>>,
     #[serde(deserialize_with = "names")]
     leave: Option<Vec<Name>>,
-    /// Who the client is.
+    /// The client's user id.
     user: Option<Name>,
-    /// What other clients see next to the user.
+    /// Public user information that other clients see.
     info: Option<Box<RawValue>>,
     /// Unix seconds at which the client's session ends, and its connection with it.
     #[serde(deserialize_with = "seconds")]
     expires_at: Option<u64>,
-    /// Included in later calls about this socket.
+    /// Application data that is included in later calls about this socket.
     data: Option<Box<RawValue>>,
     /// Permits the request, whatever the configuration specifies.
     allow: Option<bool>,
@@ -77,12 +78,13 @@ impl Answer {
         }
     }
 
-    /// Whether it refuses the client's request.
+    /// Whether the reply refuses the client's request.
     pub(super) fn refuses(&self) -> bool {
         self.error.is_some()
     }
 
-    /// The reply to `connect`. `so_far` is the identity from the token or the program; `anonymous` admits clients without a user.
+    /// Applies the reply to a `connect` call. `so_far` is the identity from the token or the program; `anonymous`
+    /// admits clients without a user.
     pub(crate) fn admission(self, so_far: Identity, greeting: Greeting, anonymous: bool) -> Admission {
         if let Some(why) = self.error {
             return Admission::Refuse(why);
@@ -103,7 +105,7 @@ impl Answer {
         Admission::Welcome(identity, Box::new(greeting))
     }
 
-    /// The reply to `join` or `publish`. The decision takes effect after the reply's actions.
+    /// Applies the reply to a `join` or `publish` call. The decision takes effect after the reply's actions.
     pub(crate) fn decision(self, socket: &mut Socket<'_>) -> Decision {
         if let Some(why) = &self.error {
             self.dismiss(socket);
@@ -114,7 +116,7 @@ impl Answer {
         actions::run(socket, self.into_actions(None), decision).unwrap_or_else(Decision::Later)
     }
 
-    /// The reply to an event. `default` makes the acknowledgement if the reply has none.
+    /// Applies the reply to an event. `default` builds the acknowledgement if the reply has none.
     pub(crate) fn answer(
         self,
         socket: &mut Socket<'_>,
@@ -152,7 +154,8 @@ impl Answer {
         }
     }
 
-    /// The order of the fields is fixed, because many JSON encoders sort keys. Each list keeps its own order.
+    /// Lists the actions in a fixed order of fields, because many JSON encoders sort keys. Each list keeps its own
+    /// order.
     fn into_actions(self, ack: Option<Action>) -> VecDeque<Action> {
         let leave = self.leave.into_iter().flatten().map(Action::Leave);
         let join = self.join.into_iter().flatten().map(Action::Join);

@@ -1,10 +1,10 @@
-//! How a backend knows that a call is ours: each is signed with a secret that both sides hold (`interface.md` 2).
+//! Signs requests to the backend with a shared secret, so that the backend can authenticate them.
 //!
-//! `backend.secret_file` holds the secret; a file beside it whose name ends in `.previous`, if there is one, holds another
-//! that calls are signed with as well, so that it can be changed while both sides run: whichever of them the backend knows,
-//! it finds a signature made with it.
+//! `backend.secret_file` holds the secret. If a file of the same name with the suffix `.previous` exists, requests are
+//! also signed with its secret. This allows rotation while both sides run: the backend finds a valid signature with
+//! either secret.
 //!
-//! Invariants: what the files hold is in no message; files that cannot serve change nothing.
+//! Invariants: secrets never appear in messages, and unusable files leave the current secrets in place.
 
 use std::{
     fmt,
@@ -23,27 +23,27 @@ use crate::config::{previous_of, read_key_file};
 const TIMESTAMP: HeaderName = HeaderName::from_static("x-starling-timestamp");
 const SIGNATURE: HeaderName = HeaderName::from_static("x-starling-signature");
 
-/// See the module.
+/// The secrets that sign requests to the backend.
 pub(super) struct Secret {
     file: PathBuf,
-    /// The current one first.
+    /// The current secret, followed by the previous one if there is one.
     keys: ArcSwap<Vec<Vec<u8>>>,
 }
 
 impl Secret {
-    /// Reads the files.
+    /// Reads the secret files.
     ///
     /// # Errors
-    /// A sentence that says which file cannot serve, and why.
+    /// A message that names the unusable file and the reason.
     pub(super) fn read(file: PathBuf) -> Result<Secret, String> {
         let keys = ArcSwap::from_pointee(read(&file)?);
         Ok(Secret { file, keys })
     }
 
-    /// Looks at the files, and signs with what they hold from now on; whether it is new.
+    /// Rereads the secret files. Returns whether the secrets changed.
     ///
     /// # Errors
-    /// As [`Secret::read`]. The old secrets go on.
+    /// As for [`Secret::read`]. The old secrets stay in use.
     pub(super) fn look(&self) -> Result<bool, String> {
         let found = read(&self.file)?;
         let new = **self.keys.load() != found;
@@ -53,7 +53,7 @@ impl Secret {
         Ok(new)
     }
 
-    /// The headers that prove a body, sent in this second of Unix time.
+    /// Builds the timestamp and signature headers for a body sent at `second` (Unix time).
     pub(super) fn sign(&self, second: u64, body: &[u8]) -> HeaderMap {
         let keys = self.keys.load();
         let mut signatures = String::new();
@@ -64,7 +64,7 @@ impl Secret {
         }
         let mut headers = HeaderMap::new();
         headers.insert(TIMESTAMP, HeaderValue::from(second));
-        // Hexadecimal digits can stand in a header.
+        // Hexadecimal digits are always a valid header value.
         if let Ok(signatures) = HeaderValue::try_from(signatures) {
             headers.insert(SIGNATURE, signatures);
         }
@@ -72,7 +72,8 @@ impl Secret {
     }
 }
 
-/// The current secret is read first: whoever replaces both writes `.previous` first, and no look sees the new one alone.
+/// Reads the current secret, then the previous one. A rotation writes `.previous` first, so this order never sees the
+/// new secret alone.
 fn read(file: &Path) -> Result<Vec<Vec<u8>>, String> {
     let mut keys = vec![read_key_file(file)?];
     if let Some(previous) = previous_of(file) {
@@ -83,7 +84,7 @@ fn read(file: &Path) -> Result<Vec<Vec<u8>>, String> {
 }
 
 fn mac(key: &[u8], second: u64, body: &[u8]) -> [u8; 32] {
-    // A key of any length will do: what is longer than a block is hashed first.
+    // HMAC accepts keys of any length, so this cannot fail.
     let Ok(mut mac) = Hmac::<Sha256>::new_from_slice(key) else { return [0; 32] };
     mac.update(second.to_string().as_bytes());
     mac.update(b".");
@@ -117,7 +118,8 @@ mod tests {
         headers["x-starling-signature"].to_str().unwrap()
     }
 
-    /// Made with `printf '1700000000.{}' | openssl dgst -sha256 -hmac 'an old shared secret, 32 bytes or longer'`.
+    /// The expected value comes from `printf '1700000000.{}' | openssl dgst -sha256 -hmac 'an old shared secret, 32
+    /// bytes or longer'`.
     #[test]
     fn a_signature_is_what_other_programs_make_of_the_same_secret() {
         let dir = tempfile::tempdir().unwrap();
@@ -143,6 +145,6 @@ mod tests {
         assert!(both.starts_with("v1=") && both.ends_with(&format!(",{old}")), "{both}");
         fs::write(&file, "short").unwrap();
         assert!(secret.look().unwrap_err().contains("holds 5 bytes"));
-        assert_eq!(signature(&secret.sign(1, b"{}")), both, "the old ones go on");
+        assert_eq!(signature(&secret.sign(1, b"{}")), both, "the old secrets stay in use");
     }
 }

@@ -1,11 +1,13 @@
-//! What another node has to know to tell the application who was lost with this one: the will, and its heir.
+//! Replicates this node's socket list to a backup node, which reports those sockets as disconnected if this node fails.
 //!
-//! The heir is the next node of the cluster. It knows of a socket before the application is told that it is there, and until the
-//! application has been told that it is gone: so the application hears the end of every socket of which it heard the beginning,
-//! although a node that dies takes along what it had still to say.
+//! The backup node is the next live node by ordinal. It holds a socket from before the backend learns of the connect
+//! until the backend has accepted the disconnect. So every reported connect is followed by a disconnect, even if a node
+//! dies with webhooks still queued.
 //!
-//! Invariants: where nobody wants to hear of ends, or nobody could inherit, nothing is kept; an heir that does not answer holds up
-//! what the application is told for `PATIENCE` at most; another heir is told everything anew.
+//! Invariants:
+//! - Nothing is tracked if disconnect webhooks are off or the node has no mesh.
+//! - An unresponsive backup node delays a batch of webhooks by at most `BACKUP_TIMEOUT`.
+//! - A new backup node receives the full list.
 
 use std::{
     collections::{BTreeSet, HashMap},
@@ -24,53 +26,53 @@ use tokio::{
 use super::Webhooks;
 use crate::state::NodeState;
 
-/// What the heir is asked to take, among the things that nodes tell each other (`Request::Facts`).
+/// The `kind` that identifies backup updates in mesh requests.
 pub(crate) const KIND: &str = "will";
-/// How often it is looked who the heir is, and how often it hears that this node lives.
+/// How often the backup node is reselected and sent an update, even an empty one.
 const ROUND: Duration = Duration::from_secs(1);
-/// How soon it is told again if it did not answer.
+/// The pause before retrying an update that got no reply.
 const RETRY: Duration = Duration::from_millis(100);
-/// How long the heir may take, and how long the application waits for it.
+/// How long the backup node has to reply, and how long webhooks wait for it.
 const PATIENCE: Duration = Duration::from_secs(1);
-/// Changes that are told at once: some 32 KiB.
+/// The most changes in one update, about 32 KiB.
 const PART: usize = 256;
 
-/// See the module.
+/// This node's socket list and the state of its replication to the backup node.
 pub(crate) struct Will {
     kept: Mutex<Kept>,
     changed: Notify,
-    /// How many changes there had been when the heir last knew all of them.
+    /// The number of changes that the backup node has acknowledged.
     known: watch::Sender<u64>,
 }
 
 #[derive(Default)]
 struct Kept {
     sockets: HashMap<ByteString, Entry>,
-    /// Those that the heir may have to be told of.
+    /// The sockets whose changes have not been sent to the backup node yet.
     changes: BTreeSet<ByteString>,
-    /// Changes so far.
+    /// The total number of changes so far.
     noted: u64,
 }
 
 struct Entry {
     namespace: ByteString,
     user: Option<ByteString>,
-    /// A client may be back with its old id before the application has heard that it went.
+    /// A reference count: a client can recover its socket id before the earlier disconnect has been delivered.
     lives: u32,
 }
 
-/// One message to the heir.
+/// One update sent to the backup node.
 #[derive(Debug, Default, Serialize, Deserialize)]
 pub(super) struct Part {
-    /// The process that speaks.
+    /// The generation of the sending node.
     pub(super) generation: u64,
-    /// What it said before counts no more.
+    /// Whether this update starts a full list, which replaces all earlier updates.
     pub(super) first: bool,
     pub(super) here: Vec<Left>,
     pub(super) gone: Vec<String>,
 }
 
-/// A socket as the application knows it.
+/// The details of a socket that its disconnect webhook needs.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Left {
     pub(super) id: String,
@@ -83,7 +85,7 @@ impl Will {
         Will { kept: Mutex::default(), changed: Notify::new(), known: watch::Sender::new(0) }
     }
 
-    /// The application will be told of a socket.
+    /// Adds a socket whose connect is about to be reported.
     pub(super) fn add(&self, id: &ByteString, namespace: &ByteString, user: Option<&str>) {
         if self.is_idle() {
             return;
@@ -97,7 +99,7 @@ impl Will {
         self.changed.notify_one();
     }
 
-    /// The application knows that these are gone, or will never be told.
+    /// Removes sockets whose disconnect events were delivered or dropped.
     pub(super) fn strike<'a>(&self, gone: impl Iterator<Item = &'a ByteString>) {
         let mut kept = self.kept();
         let before = kept.noted;
@@ -115,19 +117,19 @@ impl Will {
         }
     }
 
-    /// Waits until the heir knows everything so far, or has had its time.
+    /// Waits until the backup node has acknowledged all changes so far, for at most `BACKUP_TIMEOUT`.
     pub(super) async fn settled(&self) {
         let noted = self.kept().noted;
         let mut known = self.known.subscribe();
         let _ = timeout(PATIENCE, known.wait_for(|known| *known >= noted)).await;
     }
 
-    /// Nobody could inherit: this node is alone for good.
+    /// Whether backups are disabled because this node has no mesh.
     fn is_idle(&self) -> bool {
         *self.known.borrow() == u64::MAX
     }
 
-    /// There is no heir now: the next one is told everything.
+    /// Marks all changes as acknowledged while there is no backup node. The next backup node receives the full list.
     fn know_nobody(&self) {
         let mut kept = self.kept();
         kept.changes.clear();
@@ -139,7 +141,7 @@ impl Will {
         kept.changes = kept.sockets.keys().cloned().collect();
     }
 
-    /// Some of the changes; and if these are the last, how many there were.
+    /// Takes the next batch of changes. If no more remain, also returns the total number of changes.
     fn next_part(&self, generation: u64, first: bool) -> (Part, Option<u64>) {
         let mut kept = self.kept();
         let mut part = Part { generation, first, ..Part::default() };
@@ -158,11 +160,11 @@ impl Will {
         (part, last)
     }
 
-    /// Tells the heir all changes; `false` if it did not answer.
+    /// Sends all pending changes to the backup node. Returns `false` if it did not reply.
     async fn tell(&self, mesh: &Mesh, heir: NodeId, generation: u64, mut first: bool) -> bool {
         loop {
             let (part, last) = self.next_part(generation, first);
-            // What is said has names as keys, which always serialise.
+            // Serializing cannot fail, because all map keys are strings.
             let said = serde_json::to_vec(&part).unwrap_or_default();
             let body = Request::Facts { kind: KIND, said: &said }.encode();
             if mesh.request(heir, body, PATIENCE).await.is_err() {
@@ -181,7 +183,7 @@ impl Will {
     }
 }
 
-/// Has the heir know what it must, for as long as this node lives.
+/// Keeps the backup node up to date. Never returns.
 pub(crate) async fn follow(context: &NodeState, webhooks: Option<&Webhooks>) {
     let Some(webhooks) = webhooks else { return std::future::pending().await };
     let will = webhooks.will();
@@ -189,7 +191,7 @@ pub(crate) async fn follow(context: &NodeState, webhooks: Option<&Webhooks>) {
         will.known.send_replace(u64::MAX);
         return std::future::pending().await;
     };
-    // Who knows everything that was to be said.
+    // The backup node that acknowledged the last update.
     let mut told = None;
     loop {
         let heir = heir(&mesh.view(), context.node);
@@ -218,7 +220,7 @@ pub(crate) async fn follow(context: &NodeState, webhooks: Option<&Webhooks>) {
     }
 }
 
-/// The next member behind this one, and which process it is.
+/// The id and generation of the next live member after this node, wrapping around.
 fn heir(view: &View, me: NodeId) -> Option<(NodeId, u64)> {
     let alive = view.members.iter().filter(|member| member.node != me && member.state == MemberState::Alive);
     let next = alive.min_by_key(|member| (member.node < me, member.node));
@@ -241,7 +243,7 @@ mod tests {
         will.add(&a, &root, None);
         will.add(&b, &root, Some("ann"));
         assert_eq!(part(&will), (vec!["a".to_owned(), "b".to_owned()], vec![], Some(2)));
-        // Its client is back under the old name before the application heard that it went.
+        // The client recovers the same socket id before the earlier disconnect is delivered.
         will.add(&a, &root, None);
         will.strike([&a].into_iter());
         assert_eq!(part(&will), (vec!["a".to_owned()], vec![], Some(3)));

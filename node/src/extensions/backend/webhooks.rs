@@ -1,11 +1,13 @@
-//! Webhooks: the application is told what has happened, some time later and several events at once (`interface.md` 2).
+//! Webhooks: reports events to the backend asynchronously and in batches.
 //!
 //! Invariants:
-//! - the application is told of a socket when another node knows of it too, which will tell its end if this one cannot (`will`);
-//! - a queued event is sent until the backend replies with a 2xx, unless the backend rejects that very event (`delivery`); its `id`
-//!   identifies a duplicate;
-//! - the events of one node are sent in the order in which they were queued, one request at a time;
-//! - the queue is bounded in bytes (`budget`). An event that does not fit is dropped, and the next request reports how many were.
+//! - A socket is reported only once the backup node knows it too, so that its disconnect is reported even if this node
+//!   fails (`SocketBackup`).
+//! - A queued event is retried until the backend replies with a 2xx, unless the backend rejects that very event
+//!   (`Delivery`). Its `id` identifies a duplicate.
+//! - The events of one node are sent in the order in which they were queued, one request at a time.
+//! - The queue is bounded in bytes (`Budget`). An event that does not fit is dropped, and the next request reports how
+//!   many were.
 
 mod delivery;
 
@@ -37,9 +39,9 @@ use crate::{
 };
 use delivery::Delivery;
 
-/// How long the application may take to say that it has them.
+/// How long the backend has to respond to a webhook request.
 const PATIENCE: Duration = Duration::from_secs(10);
-/// What it says is of no interest.
+/// The size limit of a webhook response. The body is ignored.
 const ANSWER_BYTES_MAX: usize = 64 * 1024;
 
 /// The queue of a node's webhook events.
@@ -49,7 +51,7 @@ pub(crate) struct Webhooks {
     queue: mpsc::UnboundedSender<Event>,
     will: Will,
     pub(super) wills: Wills,
-    /// What the events weigh that are not delivered.
+    /// The bytes of the events that are not yet delivered.
     budget: Budget,
     /// Dropped events that no accepted request has reported yet.
     lost: AtomicU64,
@@ -81,11 +83,11 @@ impl Webhooks {
         &self.will
     }
 
-    /// Takes events, as far as there is room for them.
+    /// Queues events, dropping those that exceed the budget.
     pub(super) fn enqueue(&self, events: impl Iterator<Item = Event>) {
         for event in events {
             if self.budget.reserve(event.call.weight()) {
-                // The other end lives as long as the process.
+                // The receiver lives as long as the process.
                 let _ = self.queue.send(event);
                 continue;
             }
@@ -97,7 +99,7 @@ impl Webhooks {
         self.show_waiting();
     }
 
-    /// Waits until everything is delivered, or until then.
+    /// Waits until all queued events are delivered, for at most `time_limit`.
     pub(crate) async fn finish(&self, patience: Duration) {
         let until = Instant::now() + patience;
         while self.budget.used() > 0 && Instant::now() < until {
@@ -109,7 +111,7 @@ impl Webhooks {
                 "stopping with events that backend.webhooks.url has not accepted"
             );
         }
-        // What was told need not be told by others.
+        // Update the backup node, so that it does not report the delivered disconnects again.
         self.will.settled().await;
     }
 

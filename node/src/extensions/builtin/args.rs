@@ -1,6 +1,6 @@
-//! The arguments of the built-in events, as clients write them.
+//! Parses the arguments of the built-in events.
 //!
-//! Invariant: what cannot be read is refused as `bad_request`, with what is wrong with which field.
+//! Invariant: invalid arguments are refused with `bad_request`, naming the field and what is wrong with it.
 
 use protocol::socketio::Args;
 use serde::Deserialize;
@@ -12,7 +12,8 @@ use crate::{
     util::envelope::{self, Name},
 };
 
-/// Words for the recipients of a message. Without `room`, a publish would go to the whole namespace instead.
+/// The `room` field, with the names that are used for it by mistake. If one were ignored, a publish would go to the
+/// whole namespace.
 const ROOM: Field = Field::guarded(
     "room",
     &[
@@ -36,7 +37,7 @@ const ROOM: Field = Field::guarded(
     ],
 );
 
-/// `room:join`
+/// The arguments of `room:join`.
 pub(super) struct JoinArgs {
     pub(super) room: Name,
     pub(super) history: Option<Past>,
@@ -65,7 +66,7 @@ impl JoinArgs {
     }
 }
 
-/// The `history` of `room:join`.
+/// The `history` option of `room:join`.
 #[derive(Deserialize)]
 pub(super) struct Past {
     last: Option<u32>,
@@ -87,7 +88,7 @@ pub(super) fn room_of(event: &Event<'_>) -> Result<Name, Refused> {
     Fields::read(event, &[ROOM])?.required("room")
 }
 
-/// `room:publish`
+/// The arguments of `room:publish`.
 pub(super) struct PublishArgs<'a> {
     pub(super) room: Option<Name>,
     /// `room` is there, but `null`: probably a variable that was not set.
@@ -135,7 +136,7 @@ impl<'a> PublishArgs<'a> {
     }
 }
 
-/// `room:history`
+/// The arguments of `room:history`.
 pub(super) struct HistoryArgs {
     pub(super) room: Name,
     pub(super) limit: Option<u32>,
@@ -170,7 +171,7 @@ pub(super) fn token_of(event: &Event<'_>) -> Result<String, Refused> {
     Fields::read(event, &FIELDS)?.required("token")
 }
 
-/// What a publish carries: an array, in which every attachment of the packet has its place.
+/// Validates the `args` of a publish: an array with exactly one placeholder for each attachment of the packet.
 pub(super) fn publish_args(event: &Event<'_>, array: Option<&RawValue>) -> Result<Args, Refused> {
     let attachments = event.attachments().len();
     let text = array.map_or("[]", RawValue::get);
@@ -181,7 +182,7 @@ pub(super) fn publish_args(event: &Event<'_>, array: Option<&RawValue>) -> Resul
     event.args_in(array).ok_or_else(|| Refused::bad_request("args: an array"))
 }
 
-/// What a relayed event carries: all that it came with.
+/// The arguments of a relayed event, checked to have exactly one placeholder for each attachment.
 pub(super) fn relayed(event: &Event<'_>) -> Result<Args, Refused> {
     let args = event.args();
     if !args.attachments.is_empty() && !envelope::names_each_once(std::iter::once(&*args.json), args.attachments.len())
@@ -191,7 +192,7 @@ pub(super) fn relayed(event: &Event<'_>) -> Result<Args, Refused> {
     Ok(args)
 }
 
-/// The join with what of the past its client wants.
+/// Applies the client's `history` option to a join.
 pub(super) fn with_past(join: Join<'_>, past: Option<Past>) -> Result<Join<'_>, Refused> {
     let Some(past) = past else { return Ok(join) };
     match past {

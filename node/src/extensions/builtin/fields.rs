@@ -16,12 +16,12 @@ use crate::shard::handler::{Event, Refused};
 /// A longer name is no misspelling of a known one.
 const NAME_BYTES_MAX: usize = 32;
 
-/// A field that an event knows.
+/// A known field of a built-in event.
 pub(super) struct Field {
     name: &'static str,
-    /// Other words that are used for it by mistake, in lower case and without separators.
+    /// Other names that are used for the field by mistake, in lower case and without separators.
     synonyms: &'static [&'static str],
-    /// Whether an unknown field with this JSON value can be meant for it.
+    /// Whether an unknown field with this JSON value could be a mistake for this field.
     fits: fn(&str) -> bool,
 }
 
@@ -91,7 +91,7 @@ impl<'a, const N: usize> Fields<'a, N> {
     pub(super) fn optional<T: Deserialize<'a>>(&self, name: &str) -> Result<Option<T>, Refused> {
         let Some(value) = self.raw(name)? else { return Ok(None) };
         serde_json::from_str(value.get()).map_err(|error| {
-            // The position would be one in the value, not in what the client sent.
+            // Drop the line and column, which refer to the value rather than to the client's whole packet.
             let text = error.to_string();
             let cause = text.rsplit_once(" at line ").map_or(&*text, |(cause, _)| cause);
             Refused::bad_request(format!("{name}: {cause}"))

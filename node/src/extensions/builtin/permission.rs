@@ -1,6 +1,7 @@
-//! Whether a client may: its wish is put to the program, and what the program leaves open to the configuration.
+//! Authorizes clients' actions: the application decides first, and the configuration decides what it leaves open.
 //!
-//! Invariants: the order of decision is that of `policy`; a refusal says nothing about whether the room exists.
+//! Invariants: the configured rules are applied in the order that the policy defines, and a refusal does not reveal
+//! whether the room exists.
 
 use super::Builtin;
 use crate::{
@@ -9,16 +10,16 @@ use crate::{
     shard::handler::{Code, Decision, Later, Refused, SayError, Socket},
 };
 
-/// Why something is not done.
+/// Why a built-in event was not executed.
 pub(super) enum Unmet {
-    /// It may not be.
+    /// The event was refused.
     Refused(Refused),
-    /// The program does not know yet.
+    /// The application's decision is deferred.
     Undecided(Later<Decision>),
 }
 
 impl Unmet {
-    /// Whether the program allows it; if not, the configuration decides.
+    /// Whether the application allows the action. `false` leaves the decision to the configuration.
     fn of(decision: Decision) -> Result<bool, Unmet> {
         match decision {
             Decision::Allow => Ok(true),
@@ -42,13 +43,13 @@ impl From<SayError> for Unmet {
 }
 
 impl Builtin {
-    /// A room that can be asked for: the room of a socket's id is that socket's, with nothing to join, read or list.
+    /// Checks that a room name is valid and is not a socket id, which cannot be joined, read or listed.
     pub(super) fn check_room(&self, socket: &Socket<'_>, room: &str) -> Result<(), Refused> {
         self.names.room(room).map_err(Refused::bad_request)?;
         if socket.is_socket_id(room) { Err(private_room()) } else { Ok(()) }
     }
 
-    /// History can be asked for in this namespace.
+    /// Checks that the socket's namespace stores history.
     pub(super) fn check_history(&self, socket: &Socket<'_>) -> Result<(), Refused> {
         match self.live.load().policy.class(socket.namespace()) {
             Class::Ordered => Ok(()),
@@ -56,13 +57,13 @@ impl Builtin {
         }
     }
 
-    /// Members can be shown in this namespace.
+    /// Checks that presence is enabled in the socket's namespace.
     pub(super) fn check_presence(&self, socket: &Socket<'_>) -> Result<(), Refused> {
         let on = self.live.load().policy.presence(socket.namespace());
         if on { Ok(()) } else { Err(Refused::bad_request("presence: is off in this namespace")) }
     }
 
-    /// Whether a socket may join a room to whose wish the program said this.
+    /// Authorizes a join, given the application's decision.
     pub(super) fn may_join(
         &self,
         socket: &Socket<'_>,
@@ -75,7 +76,7 @@ impl Builtin {
             return Ok(());
         }
         self.may(socket, room, Action::Join)?;
-        // What members may is open to whoever is about to be one.
+        // A socket that is joining gets the permissions of a member.
         let member = Subject { member: true, ..subject(socket, room) };
         let wanted = [(history, Action::History), (presence, Action::Presence)].into_iter();
         let mut wanted = wanted.filter_map(|(wanted, action)| wanted.then_some(action));
@@ -86,7 +87,7 @@ impl Builtin {
         Ok(())
     }
 
-    /// Whether a socket may publish where it wants to; the program said this to it.
+    /// Authorizes a publish, given the application's decision.
     pub(super) fn may_publish(&self, socket: &Socket<'_>, decision: Decision, room: Option<&str>) -> Result<(), Unmet> {
         if Unmet::of(decision)? {
             return Ok(());
@@ -99,7 +100,7 @@ impl Builtin {
         Ok(())
     }
 
-    /// A decision about a join that leaves nothing open.
+    /// Resolves `Decision::Default` for a join to allow or refuse, using the configuration.
     pub(super) fn settled(&self, decision: Decision, socket: &Socket<'_>, room: &str) -> Decision {
         match decision {
             Decision::Default => {
@@ -113,20 +114,20 @@ impl Builtin {
         }
     }
 
-    /// What the configuration says.
+    /// Checks an action against the configured policy.
     pub(super) fn may(&self, socket: &Socket<'_>, room: &str, action: Action) -> Result<(), Refused> {
         let decided = self.live.load().policy.decide(socket.namespace(), room, action, subject(socket, room));
         decided.map_err(|denied| refused(denied, action))
     }
 }
 
-/// Whoever a socket belongs to, in front of a room.
+/// Describes a socket for the policy: its user, its capabilities, and whether it is a member of `room`.
 fn subject<'a>(socket: &'a Socket<'_>, room: &str) -> Subject<'a> {
     let capabilities = socket.grant().map_or(&[][..], |grant| &grant.capabilities);
     Subject { user: socket.user(), capabilities, member: socket.is_in(room) }
 }
 
-/// Whether a room is that of the user the socket belongs to.
+/// Whether `room` is the room of the socket's user.
 pub(super) fn is_own(socket: &Socket<'_>, room: &str) -> bool {
     socket.user().is_some_and(|user| room.strip_prefix(USER_ROOM) == Some(user))
 }

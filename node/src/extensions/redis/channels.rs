@@ -1,9 +1,10 @@
-//! What channels of Redis are called (protocol.md 10), and what a message is for, by the name of its channel.
+//! The Redis channel and key names of the Socket.IO Redis adapter and of the bridge.
 //!
-//! Invariants: all names but those of plain channels begin with the prefix; a pattern matches what the prefix says and nothing
-//! that its characters could mean to Redis.
+//! Invariants:
+//! - All names except those of plain channels begin with the prefix.
+//! - Glob characters in the prefix are escaped, so a pattern matches the prefix literally.
 
-/// See the module.
+/// Builds and parses channel names for one prefix.
 #[derive(Clone, Debug)]
 pub(crate) struct Channels {
     prefix: String,
@@ -11,44 +12,44 @@ pub(crate) struct Channels {
 }
 
 impl Channels {
-    /// Those of servers whose option `key` is `prefix`.
+    /// Creates the names used by servers whose adapter option `key` is `prefix`.
     pub(crate) fn new(prefix: &str) -> Channels {
         Channels { prefix: prefix.to_owned(), words: format!("{prefix}-starling#") }
     }
 
-    /// Where nodes of a cluster tell each other which of them leads. No server of another kind listens there.
+    /// The channel of the bridge's leader election. Socket.IO servers do not subscribe to it.
     pub(crate) fn words(&self) -> &str {
         &self.words
     }
 
-    /// Where broadcasts to one room, or to others, are said.
+    /// The channel for broadcasts to a single room, or with `None` for all other broadcasts of a namespace.
     pub(crate) fn broadcast(&self, namespace: &str, room: Option<&str>) -> String {
         let room = room.map(|room| format!("{room}#")).unwrap_or_default();
         format!("{}#{namespace}#{room}", self.prefix)
     }
 
-    /// Whether it is where broadcasts of a namespace are said.
+    /// Whether `channel` is a broadcast channel of `namespace`.
     pub(crate) fn is_of(&self, channel: &str, namespace: &str) -> bool {
         let rest = channel.strip_prefix(&self.prefix).and_then(|rest| rest.strip_prefix('#'));
         rest.and_then(|rest| rest.strip_prefix(namespace)).is_some_and(|rest| rest.starts_with('#'))
     }
 
-    /// All of these, as a pattern.
+    /// The pattern that matches all broadcast channels.
     pub(crate) fn broadcasts(&self) -> String {
         format!("{}#*", escaped(&self.prefix))
     }
 
-    /// Where servers ask each other.
+    /// The channel for the requests between servers in a namespace.
     pub(crate) fn request(&self, namespace: &str) -> String {
         format!("{}-request#{namespace}#", self.prefix)
     }
 
-    /// All of these, as a pattern.
+    /// The pattern that matches all request channels.
     pub(crate) fn requests(&self) -> String {
         format!("{}-request#*", escaped(&self.prefix))
     }
 
-    /// Where they answer.
+    /// The channel for the responses to a namespace's requests.
     pub(crate) fn response(&self, namespace: &str) -> String {
         format!("{}-response#{namespace}#", self.prefix)
     }
@@ -58,18 +59,18 @@ impl Channels {
         format!("{}probe", self.words)
     }
 
-    /// The key that remembers the id of a message which went out.
+    /// The key that records the id of a message sent to Redis, for deduplication.
     pub(crate) fn id(&self, namespace: &str, room: &str, id: &str) -> String {
         format!("{}-starling#{namespace}#{room}#{id}", self.prefix)
     }
 
-    /// The namespace whose servers ask on this channel; `None` if it is none of those.
+    /// The namespace of a request channel. `None` for any other channel.
     pub(crate) fn asked<'a>(&self, channel: &'a str) -> Option<&'a str> {
         channel.strip_prefix(&self.prefix)?.strip_prefix("-request#")?.strip_suffix('#')
     }
 }
 
-/// A name without what means something in a pattern (Redis' `stringmatchlen`).
+/// Escapes the characters that are special in a Redis glob pattern (`stringmatchlen`).
 fn escaped(name: &str) -> String {
     let special = |c: char| "*?[]\\^".contains(c);
     name.chars().flat_map(|c| special(c).then_some('\\').into_iter().chain([c])).collect()
@@ -79,7 +80,7 @@ fn escaped(name: &str) -> String {
 mod tests {
     use super::*;
 
-    /// As `@socket.io/redis-adapter` 8.3.0 has them.
+    /// The expected names are those of `@socket.io/redis-adapter` 8.3.0.
     #[test]
     fn channels_are_called_as_the_adapter_calls_them() {
         let channels = Channels::new("socket.io");

@@ -1,7 +1,8 @@
-//! One connection to Redis: opened, signed in, and given up when it is silent.
+//! One connection to Redis, with authentication and a liveness check.
 //!
-//! Invariants: no call waits longer than `SILENCE_MAX` without progress, except `next`, whose caller also calls `ping`; the password is read
-//! for each connection, so that a new one needs no restart, and is in no message.
+//! Invariants:
+//! - No call waits longer than `IDLE_TIMEOUT` without progress, except `next`, whose caller also calls `ping`.
+//! - The password is read for each connection, so changing it needs no restart. It never appears in a message.
 
 use std::{
     io,
@@ -25,40 +26,40 @@ use crate::{
     util::{clock, http_client::tls, log_limit::excerpt},
 };
 
-/// How long Redis may say nothing; it is asked for a sign every second.
+/// How long Redis may stay unresponsive. It is pinged every second.
 const SILENCE_MAX: Duration = Duration::from_secs(5);
 
-/// How long a sign may take that should be here already.
+/// How long the final read before a timeout waits for a reply that may already have arrived.
 const SIGN_MAX: Duration = Duration::from_millis(100);
-/// Bytes that are read at once.
+/// The size of one read.
 const READ_BYTES: usize = 16 * 1024;
-/// Bytes that Redis must accept within `SILENCE_MAX`.
+/// The bytes that Redis must accept within `IDLE_TIMEOUT`.
 const WRITE_BYTES: usize = 256 * 1024;
 
-/// Why there is no connection any more.
+/// Why a connection to Redis failed.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum LinkError {
-    /// The network, or the other end.
+    /// A network or TLS error.
     #[error(transparent)]
     Io(#[from] io::Error),
-    /// Something else answers there.
+    /// The server does not use the Redis protocol.
     #[error(transparent)]
     NotRedis(#[from] NotRedis),
-    /// No sign of life.
+    /// Redis did not respond in time.
     #[error("no answer for {} s", SILENCE_MAX.as_secs())]
     Silent,
-    /// Redis does not do what every bridge needs.
+    /// Redis rejected a command that the bridge needs.
     #[error("Redis refuses: {0}")]
     Refused(String),
-    /// Redis ended the connection.
+    /// Redis closed the connection.
     #[error(
         "Redis closed the connection (it restarted, or a message or backlog exceeded its client-output-buffer-limit)"
     )]
     Closed,
-    /// What is published there does not reach the primary's subscribers.
+    /// The server is a replica, so messages published there do not reach the primary's subscribers.
     #[error("Redis is a replica (READONLY); bridge.redis.url must lead to the primary")]
     Replica,
-    /// A file that is needed for it cannot serve.
+    /// The password file or the TLS configuration is unusable.
     #[error("{0}")]
     File(String),
 }
@@ -67,19 +68,20 @@ trait Stream: AsyncRead + AsyncWrite + Unpin {}
 
 impl<T: AsyncRead + AsyncWrite + Unpin> Stream for T {}
 
-/// See the module.
+/// An open connection to Redis.
 pub(crate) struct Link {
     stream: Box<dyn Stream>,
     replies: Replies,
-    /// When the oldest ping was sent after which Redis has shown no sign of life.
+    /// When the oldest unanswered ping was sent. Any data from Redis clears it.
     pinged: Option<Instant>,
 }
 
 impl Link {
-    /// Connects and signs in; replies may have parts of at most `limit` bytes. `name` is what `CLIENT LIST` shows.
+    /// Connects and authenticates. `limit` bounds the size of each part of a reply, and `name` appears in `CLIENT
+    /// LIST`.
     ///
     /// # Errors
-    /// Redis cannot be reached, or does not let us in.
+    /// Redis is unreachable or rejects the credentials.
     pub(crate) async fn open(settings: &Redis, url: &RedisUrl, name: &str, limit: usize) -> Result<Link, LinkError> {
         let opened = timeout(SILENCE_MAX, async {
             let stream = connect(url, settings.ca_file.as_deref()).await?;
@@ -98,7 +100,7 @@ impl Link {
             words.push(password.as_bytes());
             self.ask(&words).await?;
         }
-        // A user may not be allowed to have a name; then it has none.
+        // The user's ACL may forbid `CLIENT SETNAME`. The connection then has no name.
         match self.ask(&[b"CLIENT", b"SETNAME", name.replace(char::is_whitespace, "-").as_bytes()]).await {
             Err(LinkError::Refused(_)) | Ok(()) => {}
             Err(error) => return Err(error),
@@ -106,7 +108,7 @@ impl Link {
         self.ask(&[b"PING"]).await
     }
 
-    /// Gives one command; its answer does not matter unless it is a refusal.
+    /// Sends one command and waits for its reply, which is discarded unless it is an error.
     pub(crate) async fn ask(&mut self, words: &[&[u8]]) -> Result<(), LinkError> {
         let mut command = Vec::new();
         put_command(&mut command, words);
@@ -117,7 +119,7 @@ impl Link {
         }
     }
 
-    /// The next reply. Cancel safe: what was read is kept.
+    /// Waits for the next reply. Cancel safe: partial input stays buffered.
     pub(crate) async fn next(&mut self) -> Result<Reply, LinkError> {
         loop {
             if let Some(reply) = self.next_here()? {
@@ -132,12 +134,12 @@ impl Link {
         self.replies.set_limit(limit);
     }
 
-    /// The next reply, if it came with the one before it.
+    /// Returns the next reply if it is already buffered.
     pub(crate) fn next_here(&mut self) -> Result<Option<Reply>, LinkError> {
         Ok(self.replies.poll()?)
     }
 
-    /// Reads what there is. Cancel safe.
+    /// Reads available input into the buffer. Cancel safe.
     async fn fill(&mut self) -> Result<(), LinkError> {
         let buffer = self.replies.buffer();
         if buffer.capacity() - buffer.len() < READ_BYTES / 2 {
@@ -150,7 +152,7 @@ impl Link {
         Ok(())
     }
 
-    /// Sends commands. Not cancel safe: after that the connection is of no use.
+    /// Sends encoded commands. Not cancel safe: after a cancellation the connection is unusable.
     pub(crate) async fn say(&mut self, commands: &[u8]) -> Result<(), LinkError> {
         for chunk in commands.chunks(WRITE_BYTES) {
             timeout(SILENCE_MAX, self.stream.write_all(chunk)).await.map_err(|_| LinkError::Silent)??;
@@ -162,12 +164,12 @@ impl Link {
         Ok(timeout(SILENCE_MAX, self.stream.flush()).await.map_err(|_| LinkError::Silent)??)
     }
 
-    /// Asks for a sign of life, or gives up a connection that gave none.
+    /// Sends a ping, or fails if earlier pings have gone unanswered for too long.
     pub(crate) async fn ping(&mut self) -> Result<(), LinkError> {
         // Time in which this node was too busy to ping does not count. The first ping follows up to a second of silence.
         let pinged = *self.pinged.get_or_insert_with(clock::now);
         if clock::now().saturating_duration_since(pinged) + Duration::from_secs(1) > SILENCE_MAX {
-            // Perhaps it is we who did not listen.
+            // The reply may be waiting unread, because this node paused reading.
             timeout(SIGN_MAX, self.fill()).await.map_err(|_| LinkError::Silent)??;
         }
         self.say(b"*1\r\n$4\r\nPING\r\n").await

@@ -17,22 +17,23 @@ use crate::{
     util::log_limit::{excerpt, warn_limited},
 };
 
-/// Unacknowledged publishes, one per room of a message. A single message may exceed this and the next limit.
+/// The most unacknowledged publishes, counting one per room of a message. A single message may exceed this and the next
+/// limit.
 const OPEN_COPIES_MAX: usize = 1_024;
-/// Their bytes.
+/// The most bytes of unacknowledged publishes.
 const OPEN_BYTES_MAX: usize = 16 * 1024 * 1024;
-/// Bytes that have been read from Redis but not yet published.
+/// The most bytes that have been read from Redis but not yet published.
 const KEPT_BYTES_MAX: usize = 16 * 1024 * 1024;
 /// Bytes that a message may have besides its event, mostly for the names of rooms.
 const ENVELOPE_BYTES_MAX: usize = 1024 * 1024;
 
-/// The messages between Redis and their rooms.
+/// The messages that were received from Redis and are not yet acknowledged by their rooms.
 pub(super) struct Inbound<'b> {
     pub(super) bridge: &'b Bridge,
-    /// Messages and requests with their channels, in the order in which they came.
+    /// Buffered messages and requests with their channels, in order of arrival.
     kept: VecDeque<(ByteString, Bytes)>,
     kept_bytes: usize,
-    /// Unacknowledged messages, in the same order.
+    /// Published but unacknowledged messages, in order of arrival.
     open: VecDeque<Open>,
     open_copies: usize,
     open_bytes: usize,
@@ -49,7 +50,7 @@ impl<'b> Inbound<'b> {
         Inbound { bridge, kept: VecDeque::new(), kept_bytes: 0, open: VecDeque::new(), open_copies: 0, open_bytes: 0 }
     }
 
-    /// Whether nothing more should be read.
+    /// Whether the bridge should stop reading from Redis, as backpressure.
     pub(super) fn is_full(&self) -> bool {
         self.open_copies >= OPEN_COPIES_MAX || self.kept_bytes >= KEPT_BYTES_MAX
     }
@@ -59,13 +60,13 @@ impl<'b> Inbound<'b> {
         self.kept.is_empty() && self.open.is_empty()
     }
 
-    /// Keeps a message until `take_kept`.
+    /// Buffers a message until `process_buffered`.
     pub(super) fn keep(&mut self, channel: ByteString, payload: Bytes) {
         self.kept_bytes += payload.len();
         self.kept.push_back((channel, payload));
     }
 
-    /// Processes all kept messages.
+    /// Processes all buffered messages.
     pub(super) async fn take_kept(&mut self) {
         while let Some((channel, payload)) = self.kept.pop_front() {
             self.kept_bytes -= payload.len();
@@ -101,7 +102,7 @@ impl<'b> Inbound<'b> {
             None => Broadcast::decode(payload, &decoder_limits(bridge)),
         };
         match read {
-            // Clients here have it already.
+            // This cluster sent the message, so its clients already have it.
             Ok(broadcast) if bridge.is_ours(&broadcast.uid) => {}
             // A Redis user may be restricted to the channels of one namespace.
             Ok(broadcast) if plain.is_none() && !bridge.channels.is_of(channel, &broadcast.nsp) => {
@@ -160,7 +161,7 @@ pub(super) fn admits(bridge: &Bridge, namespace: &str) -> bool {
 
 /// The name of a broadcast's event; `None`, and counted as dropped, if it is invalid or reserved.
 pub(super) fn event_name<'a>(bridge: &Bridge, broadcast: &'a Broadcast) -> Option<Cow<'a, str>> {
-    // What was decoded has a name.
+    // A decoded broadcast always has an event name.
     let name = broadcast.args.event_name().unwrap_or_default();
     let Err(why) = bridge.context.names.event(&name) else { return Some(name) };
     bridge.give_up(BridgeDrop::Forbidden, 1);

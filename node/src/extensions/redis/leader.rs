@@ -1,46 +1,50 @@
-//! Which node of the cluster takes what comes from Redis: exactly one, the lead.
+//! Leader election for the Redis bridge: exactly one node of the cluster publishes the messages that come from Redis.
 //!
-//! Redis itself decides. It gives all messages one order, the same to everybody, so a word that is published there splits that
-//! order in two: whatever comes before a node's *claim* is still the old lead's, whatever comes behind it is the claimant's. Both
-//! hear the claim in its place, so a message at the moment of a change is taken once, even if a node slept meanwhile. A node
-//! subscribes to messages first and claims then, so none is missed either; the others hear these words and nothing else.
+//! Redis delivers all messages to all subscribers in the same order, so a *claim* published there splits that order in
+//! two. Messages before the claim belong to the old leader, and messages after it to the claimant. Both nodes see the
+//! claim at the same position, so each message is published once, even if a node was paused. A node subscribes to
+//! messages before it claims, so none is missed. Followers subscribe only to the election channel.
 //!
-//! The lead says that it is there (*leads*), and before it stops that somebody should claim (*leaves*). When all that an old lead
-//! took is with its rooms it *rests*; its successor keeps what comes until then, so that rooms get it in its order. Who hears
-//! nothing for `PATIENCE` claims, and waits for nobody. That long is the gap after a lead was killed.
+//! The leader sends a heartbeat (*leads*), and asks for a successor before it shuts down (*leaves*). A replaced leader
+//! sends *rests* once all of its messages are acknowledged. Its successor buffers messages until then, which preserves
+//! their order in rooms. A node that receives nothing for `LEADER_TIMEOUT` claims and does not wait for a predecessor.
+//! That timeout is the gap in messages after a leader is killed.
 //!
-//! Words of nodes that cannot be reached over the mesh do not count: each side of a cut cluster has a lead, since clients of both
-//! want to hear. When the cut is healed there are two until the next `BEAT`; what comes in that half second may be taken by both.
+//! Nodes that are unreachable over the mesh are ignored, so each side of a partition has a leader and its clients keep
+//! receiving messages. After the partition heals, there are two leaders until the next heartbeat, and both may publish
+//! the messages of that half second.
 //!
-//! Invariants: a value: no clock, no connection; of nodes that can reach each other, one leads at any place of the order.
+//! Invariants:
+//! - This is a pure state machine, without a clock or a connection.
+//! - Among nodes that can reach each other, one is the leader at any position in Redis's order.
 
 use std::{
     collections::VecDeque,
     time::{Duration, Instant},
 };
 
-/// How often the lead says that it is there.
+/// How often the leader sends a heartbeat.
 const BEAT: Duration = Duration::from_millis(500);
-/// How long others believe it, and how long a successor waits until it rests.
+/// How long followers wait for a heartbeat, and how long a new leader waits for its predecessor to finish.
 const PATIENCE: Duration = Duration::from_secs(2);
 
-/// A word of a node to the others.
+/// A message that a node publishes on the election channel.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Word {
-    /// From here on I take what comes.
+    /// The sender is the leader from this position on.
     Claims,
-    /// I still do.
+    /// The heartbeat: the sender is still the leader.
     Leads,
-    /// I do until somebody else claims, which should be soon.
+    /// The sender is shutting down, and leads only until another node claims.
     Leaves,
-    /// Somebody else does, and all that I took is with its rooms.
+    /// The sender was replaced, and all messages that it published are acknowledged.
     Rests,
 }
 
 impl Word {
     const ALL: [Word; 4] = [Word::Claims, Word::Leads, Word::Leaves, Word::Rests];
 
-    /// As it is written.
+    /// The message's text on the election channel.
     pub(crate) fn as_str(self) -> &'static str {
         match self {
             Word::Claims => "claims",
@@ -50,80 +54,80 @@ impl Word {
         }
     }
 
-    /// The word that is written like this.
+    /// Parses the text of an election message.
     pub(crate) fn read(text: &str) -> Option<Word> {
         Word::ALL.into_iter().find(|word| word.as_str() == text)
     }
 }
 
-/// What the driver has to do.
+/// An action for the code that drives the election.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Output {
     /// Subscribe to messages, then call `handle_listening`.
     Listen,
-    /// Messages are no longer wanted. When those that were taken are with their rooms, say that this node rests.
+    /// Unsubscribe from messages. Once those already received are acknowledged, publish `rests`.
     Rest,
-    /// Publish a word.
+    /// Publish an election message.
     Say(Word),
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum State {
-    /// Not connected.
+    /// Not connected to Redis.
     Away,
-    /// Somebody else leads, or nobody: heard of until then.
+    /// Another node leads, or none does. This node claims if no heartbeat arrives by the given time.
     Follows(Instant),
-    /// Nobody leads, and this node is about to hear messages.
+    /// There is no leader, and this node is subscribing to messages in order to claim.
     Prepares,
-    /// It hears them, and its claim is on its way; said again then.
+    /// Subscribed and waiting to receive its own claim, which is repeated at the given time.
     Claims(Instant),
-    /// The next beat is due then.
+    /// This node leads. The next heartbeat is due at the given time.
     Leads(Instant),
 }
 
-/// Another node, and until when it is believed to be there.
+/// Another node, and the time until which it is assumed to be alive.
 #[derive(Clone, Debug, PartialEq, Eq)]
 struct Other {
     name: String,
     until: Instant,
 }
 
-/// See the module.
+/// One node's state in the leader election.
 #[derive(Debug)]
 pub(crate) struct Lead {
-    /// This node's name among the others.
+    /// This node's name in election messages.
     name: String,
     state: State,
-    /// Who leads, or led last, besides this node.
+    /// The other node that leads, or that led most recently.
     last: Option<Other>,
-    /// Whose messages go before ours, and are not all with their rooms.
+    /// The previous leader, while its messages, which precede this node's, are not all acknowledged.
     awaited: Option<Other>,
     leaving: bool,
     outputs: VecDeque<Output>,
 }
 
 impl Lead {
-    /// A node that is not connected.
+    /// Creates the state of a disconnected node.
     pub(crate) fn new(name: String) -> Lead {
         Lead { name, state: State::Away, last: None, awaited: None, leaving: false, outputs: VecDeque::new() }
     }
 
-    /// Whether what comes now is this node's.
+    /// Whether this node is the leader, and so publishes the messages that arrive now.
     pub(crate) fn leads(&self) -> bool {
         matches!(self.state, State::Leads(_))
     }
 
-    /// Whether what is this node's has to be kept for now.
+    /// Whether this node must buffer messages until the previous leader has finished.
     pub(crate) fn awaits(&self) -> bool {
         self.awaited.is_some()
     }
 
-    /// Whether this node said that it stops soon.
+    /// Whether this node is shutting down.
     pub(crate) fn is_leaving(&self) -> bool {
         self.leaving
     }
 
-    /// The next thing to do.
+    /// Returns the next action to perform.
     pub(crate) fn poll_output(&mut self) -> Option<Output> {
         self.outputs.pop_front()
     }
@@ -138,26 +142,27 @@ impl Lead {
         due.into_iter().chain(self.awaited.as_ref().map(|other| other.until)).min()
     }
 
-    /// The words of others are heard from here on. Who led when the connection broke does not wait: everybody's broke.
+    /// Handles a new subscription to the election channel. A node that `led` when its connection broke claims
+    /// immediately, because the other nodes probably lost theirs too.
     pub(crate) fn handle_connected(&mut self, led: bool, now: Instant) {
         self.state = State::Follows(if led { now } else { now + PATIENCE });
     }
 
-    /// Nothing is heard any more; whether this node led.
+    /// Handles the loss of the connection. Returns whether this node was the leader.
     pub(crate) fn handle_disconnected(&mut self) -> bool {
         (self.last, self.awaited) = (None, None);
         self.outputs.clear();
         matches!(std::mem::replace(&mut self.state, State::Away), State::Leads(_))
     }
 
-    /// Messages are heard from here on.
+    /// Handles the confirmation that the message subscriptions are active.
     pub(crate) fn handle_listening(&mut self, now: Instant) {
         if self.state == State::Prepares {
             self.claim(now);
         }
     }
 
-    /// Time passed.
+    /// Handles the deadlines that have passed by `now`.
     pub(crate) fn handle_timeout(&mut self, now: Instant) {
         self.awaited.take_if(|other| other.until <= now);
         match self.state {
@@ -168,10 +173,10 @@ impl Lead {
         }
     }
 
-    /// A node of this cluster, which may be this one, said a word.
+    /// Handles an election message from a node of this cluster, which may be this node.
     pub(crate) fn handle_word(&mut self, word: Word, by: &str, now: Instant) {
         if by == self.name {
-            // An old claim means nothing: somebody else's came behind it.
+            // Ignore a stale claim of this node: another node's claim has superseded it.
             if let (Word::Claims, State::Claims(_)) = (word, self.state) {
                 let last = self.last.take().filter(|other| other.until > now);
                 self.awaited = last.map(|other| Other { until: now + PATIENCE, ..other });
@@ -183,9 +188,10 @@ impl Lead {
         self.note(word, by, now);
         match (self.state, word) {
             (State::Away, _) | (_, Word::Rests) => {}
-            // This node's own claim comes behind it and will count.
+            // This node's own claim is later in the order and will win.
             (State::Claims(_), _) => {}
-            // Two lead, since they could not reach each other: one of them claims again. Or it has not read our claim yet.
+            // Either a partition left two leaders, or the other node has not read this node's claim yet. The node with
+            // the lower name claims again.
             (State::Leads(_), Word::Leads | Word::Leaves) => {
                 if self.name.as_str() < by && !self.leaving {
                     self.outputs.push_back(Output::Say(Word::Claims));
@@ -201,8 +207,8 @@ impl Lead {
         }
     }
 
-    /// Remembers who leads besides this node. Only a claim puts one in the place of another: who was replaced may speak on
-    /// until it has read of it.
+    /// Tracks the other leader. Only a claim replaces a live one, because a replaced leader keeps sending heartbeats
+    /// until it reads the claim.
     fn note(&mut self, word: Word, by: &str, now: Instant) {
         if word == Word::Rests {
             self.last.take_if(|other| other.name == by);
@@ -213,7 +219,7 @@ impl Lead {
         }
     }
 
-    /// This node stops soon.
+    /// Starts handing over leadership, because this node is shutting down.
     pub(crate) fn leave(&mut self, now: Instant) {
         self.leaving = true;
         if self.leads() {

@@ -1,7 +1,7 @@
-//! Answers `fetchSockets` and `allRooms`, alongside the messages that follow them.
+//! Serves `fetchSockets` and `allRooms` requests, concurrently with the messages that follow them.
 //!
-//! A response is complete or is not sent: the protocol has no error response, and a timeout at the caller is more truthful than a
-//! list that lacks sockets.
+//! A response is complete or is not sent: the protocol has no error response, and a timeout at the caller is better
+//! than a list that lacks sockets.
 
 use std::time::Duration;
 
@@ -19,17 +19,17 @@ use crate::{
 
 /// How long nodes may take to list one page of sockets. Servers wait five seconds by default.
 const PAGE_TIMEOUT: Duration = Duration::from_secs(4);
-/// Requests that are processed at once; the others wait. A shard allows the bridge 32 open listings.
+/// The most requests that are processed at once; the others wait. A shard allows the bridge 32 open listings.
 const CONCURRENCY: usize = 8;
-/// Sockets in one response.
+/// The most sockets in one response.
 const SOCKETS_MAX: usize = 100_000;
 
-/// A request that waits for its turn.
+/// A queued listing request.
 pub(super) struct Job {
     pub(super) command: Command,
     pub(super) sockets: Speech,
     pub(super) responder: Responder,
-    /// The size of the request.
+    /// The size of the request in bytes.
     pub(super) bytes: usize,
 }
 

@@ -1,7 +1,9 @@
-//! What clients published, on its way out: as Socket.IO servers tell it each other, and as plain messages.
+//! Sends what clients publish to Redis, in the Redis adapter's format and on the plain JSON channels.
 //!
-//! Invariants: a shard hands over what a room has taken, and nothing that came from Redis; a message with an id is said once for
-//! all repeats of it, whichever node they come to: Redis remembers the id, in the same step in which it publishes.
+//! Invariants:
+//! - A shard passes on only messages that a room has accepted, and none that came from Redis.
+//! - A message with an id is sent once, even if it is retried through other nodes. Redis records the id atomically with
+//!   the publish.
 
 use bytes::Bytes;
 use bytestring::ByteString;
@@ -14,16 +16,17 @@ use crate::{
     util::{envelope, log_limit::warn_limited, mailbox},
 };
 
-/// Publishes pairs of a channel and a message behind the first argument, unless the key was seen less than that many
-/// milliseconds ago. If the key cannot be stored, as at `maxmemory`, it publishes anyway and returns the reason as text.
+/// A Lua script that publishes the channel and message pairs after the first argument, unless the key was set less than
+/// that many milliseconds ago. If the key cannot be stored, as at `maxmemory`, it publishes anyway and returns the
+/// reason as text.
 const ONCE: &[u8] = b"local new = redis.pcall('SET',KEYS[1],'','NX','PX',ARGV[1]) \
 if not new then return 0 end \
 if new.err and string.find(new.err,'READONLY') then return new end \
 for i=2,#ARGV,2 do redis.call('PUBLISH',ARGV[i],ARGV[i+1]) end return new.err or 0";
-/// How long ids are remembered here, too (interface.md 1.1), in milliseconds.
+/// How long Redis remembers a message id, in milliseconds. It equals the deduplication window of rooms.
 const ID_WINDOW: &[u8] = b"120000";
 
-/// Takes what shards hand over; never returns.
+/// Moves the shards' outgoing messages to the outbox. Never returns.
 pub(super) async fn collect(bridge: &Bridge, outward: Option<mailbox::Receiver<Outward>>) {
     let Some(mut outward) = outward else { return std::future::pending().await };
     loop {

@@ -1,7 +1,8 @@
-//! Commands that wait for Redis.
+//! The queue of commands to be sent to Redis.
 //!
-//! Invariants: what waits is bounded in bytes, and beyond that the oldest message is dropped; urgent commands go
-//! first and do not outlive a connection: what they say would no longer be true.
+//! Invariants:
+//! - Queued messages are bounded in bytes. Beyond the bound, the oldest is dropped.
+//! - Urgent commands are sent first, and are discarded when the connection breaks, because they would be stale.
 
 use std::collections::VecDeque;
 
@@ -9,15 +10,15 @@ use bytes::{BufMut, Bytes, BytesMut};
 
 use super::resp::put_command;
 
-/// Bytes that are sent at once.
+/// The target size of one write to Redis.
 const BATCH_BYTES: usize = 64 * 1024;
 
-/// What a command is, for whoever counts its answer.
+/// The kind of a sent command, which determines how its reply is handled.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Kind {
-    /// A message that clients published, with its command.
+    /// A message that a client published. It holds the encoded command, for resending.
     Message(Bytes),
-    /// What nodes and servers tell each other.
+    /// An election message or a response to a server's request.
     Urgent,
     /// A health check of the connection.
     Check,
@@ -35,7 +36,7 @@ impl Kind {
 pub(crate) struct Outbox {
     urgent: VecDeque<Bytes>,
     messages: VecDeque<Bytes>,
-    /// Of `messages`.
+    /// The total size of `messages`.
     bytes: usize,
     urgent_bytes: usize,
 }
@@ -57,7 +58,7 @@ impl Outbox {
         given_up
     }
 
-    /// Adds something that has to be said now or never.
+    /// Adds a time-sensitive command, which is sent before all messages.
     pub(crate) fn push_urgent(&mut self, words: &[&[u8]]) {
         let command = command(words);
         self.urgent_bytes += command.len();
@@ -72,7 +73,7 @@ impl Outbox {
         }
     }
 
-    /// What is sent next, and what it is; empty if nothing waits.
+    /// Takes the next batch of encoded commands and their kinds. Both are empty if nothing is queued.
     pub(crate) fn take(&mut self) -> (BytesMut, Vec<Kind>) {
         let (mut batch, mut kinds) = (BytesMut::new(), Vec::new());
         while batch.len() < BATCH_BYTES {
@@ -91,23 +92,23 @@ impl Outbox {
         (batch, kinds)
     }
 
-    /// The connection is gone.
+    /// Discards the urgent commands after the connection has broken.
     pub(crate) fn forget_urgent(&mut self) {
         self.urgent.clear();
         self.urgent_bytes = 0;
     }
 
-    /// Bytes of urgent commands that wait.
+    /// The total size of the queued urgent commands.
     pub(crate) fn urgent_bytes(&self) -> usize {
         self.urgent_bytes
     }
 
-    /// Bytes of messages that wait.
+    /// The total size of the queued messages.
     pub(crate) fn bytes(&self) -> usize {
         self.bytes
     }
 
-    /// Whether nothing waits.
+    /// Whether nothing is queued.
     pub(crate) fn is_empty(&self) -> bool {
         self.urgent.is_empty() && self.messages.is_empty()
     }

@@ -1,8 +1,9 @@
-//! Messages of plain JSON, `{"channel": "room", "event": "name", "data": value}`: the room gets the event with `data` as its
-//! only argument.
+//! Plain JSON messages of the form `{"channel": "room", "event": "name", "data": value}`. The room receives the event
+//! with `data` as its only argument.
 //!
-//! Invariants: what comes in obeys the rules for events of clients; what goes out also says `uid`, which others pass over, so
-//! that a cluster knows its own words.
+//! Invariants:
+//! - Incoming messages are subject to the same limits as client events.
+//! - Outgoing messages also have a `uid`, which other readers ignore, so that the cluster recognizes its own messages.
 
 use bytes::Bytes;
 use protocol::{
@@ -26,15 +27,15 @@ struct Message<'a, Room> {
     uid: String,
 }
 
-/// Reads a message for a room of `namespace`.
+/// Parses a message for a room of `namespace`.
 ///
 /// # Errors
-/// It is none, or breaks a limit of clients.
+/// The message is malformed or exceeds a limit for client events.
 pub(crate) fn read(payload: &Bytes, namespace: &str, limits: &DecoderLimits) -> Result<Broadcast, DecodeError> {
     let message: Message<'_, Name> = serde_json::from_slice(payload).map_err(|_| JsonError::Syntax)?;
     let name = message.event.get();
     let text = format!("2[{name},{}]", message.data.map_or("null", RawValue::get));
-    // The decoder of clients knows all the rules.
+    // Reuse the decoder for client packets, which enforces all limits.
     let packet = Decoder::for_parser(Parser::Json, *limits).decode(engine::Message::Text(text.into()))?;
     let Some(Packet::Event { args, .. }) = packet else { return Err(DecodeError::UnknownType) };
     let rooms = vec![String::from(message.channel).into()];

@@ -21,10 +21,10 @@ use crate::{
     util::log_limit::{excerpt, warn_limited},
 };
 
-/// Bytes of a reply: a number, a status or an error.
+/// The size limit of a reply, which is a number, a status or an error.
 const REPLY_BYTES_MAX: usize = 4_096;
 
-/// Publishes for as long as the node lives.
+/// Runs the publishing connection and reconnects after errors. Never returns.
 pub(super) async fn run(bridge: &Bridge) {
     let (mut pauses, mut failed_over) = (Pauses::new(), false);
     loop {
@@ -50,7 +50,7 @@ pub(super) async fn run(bridge: &Bridge) {
 struct Publisher<'b> {
     bridge: &'b Bridge,
     link: Link,
-    /// The write that detects a replica; `None` if it cannot, because this Redis rejected it from the start.
+    /// The write command that detects a replica. `None` if this Redis rejected it when the connection opened.
     probe: Option<BytesMut>,
     /// The commands that Redis has not replied to, oldest first.
     in_flight: VecDeque<Kind>,

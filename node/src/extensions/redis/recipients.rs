@@ -12,7 +12,7 @@ use crate::{
     util::log_limit::{excerpt, warn_limited},
 };
 
-/// Valid, distinct rooms; none means the whole namespace.
+/// The distinct, valid target rooms of a message. An empty list means the whole namespace.
 pub(super) struct Recipients {
     /// The namespace without the excluded rooms.
     everyone: Speech,
@@ -20,7 +20,7 @@ pub(super) struct Recipients {
 }
 
 impl Recipients {
-    /// `None` if no socket can be a recipient.
+    /// Validates the rooms. Returns `None` if no socket can be a recipient.
     pub(super) fn new(
         bridge: &Bridge,
         namespace: &str,

@@ -1,7 +1,8 @@
-//! What Socket.IO servers ask each other over Redis, and how they answer (protocol.md 10; `@socket.io/redis-adapter` 8,
+//! The JSON requests and responses that Socket.IO servers exchange over Redis (`@socket.io/redis-adapter` 8,
 //! `@socket.io/redis-emitter` 5).
 //!
-//! Invariants: any bytes give a request or an error; what is not known is `Command::Unknown`, and nobody is answered then.
+//! Invariant: any input parses to a request or an error. An unsupported request is `Command::Unknown` and gets no
+//! response.
 
 use bytestring::ByteString;
 use serde::Deserialize;
@@ -9,7 +10,7 @@ use serde_json::{Value, json};
 
 use crate::{shard::handler::SocketInfo, util::envelope::Name};
 
-/// The numbers of requests.
+/// The adapter's numeric request types.
 mod kind {
     pub(super) const SOCKETS: u8 = 0;
     pub(super) const ALL_ROOMS: u8 = 1;
@@ -21,20 +22,20 @@ mod kind {
     pub(super) const CLIENT_COUNT: u8 = 8;
 }
 
-/// See the module.
+/// A parsed request from a Socket.IO server or emitter.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Request {
-    /// The server that asks; emitters say nothing.
+    /// The id of the requesting server. Emitters usually omit it.
     pub(crate) uid: Option<String>,
-    /// Whose sockets are meant; none = all of the namespace.
+    /// The rooms whose sockets are selected. Empty means the whole namespace.
     pub(crate) rooms: Vec<ByteString>,
-    /// And whose are not.
+    /// The rooms whose sockets are excluded.
     pub(crate) except: Vec<ByteString>,
-    /// What is wanted.
+    /// The requested operation.
     pub(crate) command: Command,
 }
 
-/// What a request wants. A text is the id that its answer names.
+/// The operation of a request. A `String` field is the request id, which the response repeats.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Command {
     /// `socketsJoin`
@@ -43,18 +44,18 @@ pub(crate) enum Command {
     Leave(Vec<ByteString>),
     /// `disconnectSockets`
     Disconnect {
-        /// The connection, too.
+        /// Whether to close the underlying connection too.
         close: bool,
     },
-    /// The ids of sockets, as old servers ask for them.
+    /// Lists socket ids, as older servers request.
     Ids(String),
     /// `allRooms`
     Rooms(String),
     /// `fetchSockets`
     Fetch(String),
-    /// `serverSideEmit` that waits for answers.
+    /// A `serverSideEmit` that expects acknowledgements.
     Emit(String),
-    /// Something that wants no answer, or none that there is.
+    /// An unsupported request, or one that needs no response.
     Unknown,
 }
 
@@ -90,17 +91,17 @@ fn names(list: Value) -> Vec<ByteString> {
     }
 }
 
-/// Reads a request.
+/// Parses a request.
 ///
 /// # Errors
-/// It is none.
+/// The payload is not a valid request.
 pub(crate) fn read(payload: &[u8]) -> Result<Request, serde_json::Error> {
     let Wire { r#type, uid, request_id, opts, rooms, close } = serde_json::from_slice(payload)?;
     let (rooms, is_old) = (names(rooms), opts.is_none());
     let Options { rooms: of, except } = opts.unwrap_or_default();
     let (mut of, except) = (names(of), names(except));
     let command = match (r#type, request_id) {
-        // Without `opts` it is the form of old servers, which names one socket and not whom else.
+        // Without `opts`, this is the legacy form that names a single socket, which is not supported.
         (kind::JOIN | kind::LEAVE | kind::DISCONNECT, _) if is_old => Command::Unknown,
         (kind::JOIN, _) => Command::Join(rooms),
         (kind::LEAVE, _) => Command::Leave(rooms),
@@ -117,7 +118,7 @@ pub(crate) fn read(payload: &[u8]) -> Result<Request, serde_json::Error> {
     Ok(Request { uid, rooms: of, except, command })
 }
 
-/// The answer to a question, about these sockets; `None` if it was none.
+/// Builds the response to a request from these sockets. `None` if the request has no response.
 pub(crate) fn answer(command: &Command, sockets: &[SocketInfo]) -> Option<String> {
     let answer = match command {
         Command::Ids(id) => {
@@ -133,7 +134,7 @@ pub(crate) fn answer(command: &Command, sockets: &[SocketInfo]) -> Option<String
             let sockets: Vec<_> = sockets.iter().map(remote).collect();
             json!({"requestId": id, "sockets": sockets})
         }
-        // Nobody here hears what servers say to each other, but they count the answers.
+        // This cluster does not handle server-side events, but the sender waits for every server's response.
         Command::Emit(id) => json!({"type": kind::SERVER_SIDE_EMIT, "requestId": id, "data": null}),
         Command::Join(_) | Command::Leave(_) | Command::Disconnect { .. } | Command::Unknown => return None,
     };
@@ -145,7 +146,7 @@ pub(crate) fn client_count(id: &str, clients: usize) -> String {
     json!({"type": kind::CLIENT_COUNT, "requestId": id, "clientCount": clients}).to_string()
 }
 
-/// A socket as servers make a `RemoteSocket` of it. What its client said when it connected stays here.
+/// Serializes a socket in the form from which servers build a `RemoteSocket`. The handshake data is withheld.
 fn remote(socket: &SocketInfo) -> Value {
     let rooms: Vec<&String> = std::iter::once(&socket.id).chain(&socket.rooms).collect();
     let data = json!({"user": socket.user, "info": socket.info});
@@ -161,7 +162,7 @@ mod tests {
         Request { uid: uid.map(str::to_owned), rooms: names(rooms), except: names(except), command }
     }
 
-    /// As `@socket.io/redis-emitter` 5.1.0 and `@socket.io/redis-adapter` 8.3.0 write them.
+    /// The inputs are as `@socket.io/redis-emitter` 5.1.0 and `@socket.io/redis-adapter` 8.3.0 write them.
     #[test]
     fn requests_of_servers_and_emitters_are_understood() {
         let cases = [

@@ -1,16 +1,18 @@
-//! What is said over a connection to Redis (RESP, version 2): commands as bytes, and bytes as replies.
+//! The Redis wire protocol (RESP2): encodes commands and parses replies.
 //!
-//! The kept clients hold whatever a subscription brings in queues without a bound, and believe every length. Here a message is
-//! read when the one before it was dealt with, so that what waits does so at Redis, which has a limit for it.
+//! The maintained Redis client crates buffer subscription messages in unbounded queues and trust every length. Here a
+//! message is read only after the previous one was handled, so the backlog stays in Redis, which limits it.
 //!
-//! Invariants: nothing larger than the limit is ever held, it is passed piece by piece (`Part::TooLarge`); a reply is at most a
-//! list of single parts, since nothing that is asked here has another answer; any bytes give replies or an error.
+//! Invariants:
+//! - A part larger than the limit is never buffered. It is skipped as it arrives (`Part::TooLarge`).
+//! - A reply is at most a flat list, because no command used here returns nested lists.
+//! - Any input parses to replies or an error.
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 
-/// Parts of a list.
+/// The most parts in a list.
 const PARTS_MAX: i64 = 16;
-/// Bytes of a line: a type and a length, a status, or an error.
+/// The longest line: a type with a length, a status or an error.
 const LINE_MAX: usize = 4_096;
 
 /// The memory of a larger part is freed with that part, instead of being reused as the read buffer.
@@ -19,27 +21,27 @@ const REUSED_BYTES_MAX: usize = 2 * 1024 * 1024;
 /// One part of a reply.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Part {
-    /// Bytes, or a status.
+    /// A bulk string or a status.
     Bytes(Bytes),
-    /// A number.
+    /// An integer.
     Integer(i64),
-    /// Redis refuses, with a sentence.
+    /// An error reply and its message.
     Error(Bytes),
-    /// There is none.
+    /// A null bulk string.
     Nothing,
-    /// More bytes than are taken; so many.
+    /// A bulk string that exceeded the limit and was skipped, with its size.
     TooLarge(usize),
 }
 
-/// The parts of a reply; one unless it is a list.
+/// The parts of a reply. There is exactly one unless the reply is a list.
 pub(crate) type Reply = Vec<Part>;
 
-/// Bytes that are no replies; the connection cannot be read further.
+/// The input is not valid RESP, so the connection cannot be read further.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("this is not how Redis answers")]
+#[error("the reply is not valid in the Redis protocol")]
 pub(crate) struct NotRedis;
 
-/// Appends a command.
+/// Encodes a command and appends it to `out`.
 pub(crate) fn put_command(out: &mut impl BufMut, words: &[&[u8]]) {
     out.put_slice(format!("*{}\r\n", words.len()).as_bytes());
     for word in words {
@@ -49,20 +51,20 @@ pub(crate) fn put_command(out: &mut impl BufMut, words: &[&[u8]]) {
     }
 }
 
-/// Cuts what Redis sends into replies.
+/// An incremental parser of Redis replies.
 #[derive(Debug)]
 pub(crate) struct Replies {
     buffer: BytesMut,
-    /// Bytes of a part that is taken.
+    /// The maximum size of a part in bytes.
     limit: usize,
-    /// Bytes that are passed.
+    /// The remaining bytes of an oversized part, which are discarded.
     skip: usize,
-    /// Parts of a list that came, and how many it has.
+    /// The parts of an incomplete list so far, and its total length.
     list: Option<(Reply, usize)>,
 }
 
 impl Replies {
-    /// For parts of at most `limit` bytes.
+    /// Creates a parser for parts of at most `limit` bytes.
     pub(crate) fn new(limit: usize) -> Replies {
         Replies { buffer: BytesMut::new(), limit, skip: 0, list: None }
     }
@@ -72,15 +74,15 @@ impl Replies {
         self.limit = limit;
     }
 
-    /// Where to put what arrived. Call [`Replies::poll`] until `None` afterwards.
+    /// The buffer to append received bytes to. Afterwards, call [`Replies::poll`] until it returns `None`.
     pub(crate) fn buffer(&mut self) -> &mut BytesMut {
         &mut self.buffer
     }
 
-    /// The next reply, if it is here.
+    /// Returns the next reply if it is complete.
     ///
     /// # Errors
-    /// There will be none: close the connection.
+    /// The input is invalid. The caller must close the connection.
     pub(crate) fn poll(&mut self) -> Result<Option<Reply>, NotRedis> {
         loop {
             let skipped = self.skip.min(self.buffer.len());
@@ -99,7 +101,7 @@ impl Replies {
         }
     }
 
-    /// The next part; what begins a list is none.
+    /// Parses the next part, consuming a list header if one comes first.
     fn part(&mut self) -> Result<Option<Part>, NotRedis> {
         loop {
             let Some(end) = self.buffer.windows(2).take(LINE_MAX).position(|two| two == b"\r\n") else {
@@ -123,13 +125,13 @@ impl Replies {
         }
     }
 
-    /// A part that is all of a line.
+    /// Consumes a line and builds a part from its content.
     fn line(&mut self, end: usize, part: impl FnOnce(Bytes) -> Part) -> Part {
         let line = self.buffer.split_to(end + 2).freeze();
         part(line.slice(1..end))
     }
 
-    /// So many bytes behind a head, and the end of a line behind them.
+    /// Parses a bulk string of `length` bytes that follows a header of `head` bytes and ends with CRLF.
     fn bytes(&mut self, head: usize, length: usize) -> Result<Option<Part>, NotRedis> {
         if length > self.limit {
             self.buffer.advance(head);
@@ -165,7 +167,7 @@ mod tests {
         Part::Bytes(Bytes::from_static(text.as_bytes()))
     }
 
-    /// All replies in what comes in pieces of that many bytes.
+    /// Parses `wire` in chunks of `piece` bytes and returns all replies.
     fn read(wire: &[u8], piece: usize) -> Result<Vec<Reply>, NotRedis> {
         let (mut replies, mut all) = (Replies::new(16), Vec::new());
         for piece in wire.chunks(piece) {
@@ -173,7 +175,7 @@ mod tests {
             while let Some(reply) = replies.poll()? {
                 all.push(reply);
             }
-            assert!(replies.buffer().len() <= LINE_MAX + 32, "more is held than the limit allows");
+            assert!(replies.buffer().len() <= LINE_MAX + 32, "more is buffered than the limit allows");
         }
         Ok(all)
     }

@@ -13,7 +13,7 @@ use crate::{
     },
 };
 
-/// Bytes of responses that may wait, in the mailbox and in the outbox each. A response beyond that is dropped.
+/// The most bytes of queued responses, in the mailbox and in the outbox each. Further responses are dropped.
 const BYTES_MAX: usize = 64 * 1024 * 1024;
 
 /// A message for a response channel.
@@ -36,7 +36,7 @@ pub(super) struct Responder {
 }
 
 impl Responder {
-    /// `None` if servers do not count this node among those that respond in this namespace.
+    /// Creates a responder, or returns `None` if servers expect no response from this node in this namespace.
     pub(super) fn new(bridge: &Bridge, namespace: &str) -> Option<Responder> {
         bridge.responds_in(namespace).then(|| Responder {
             channel: bridge.channels.response(namespace).into(),

@@ -1,7 +1,10 @@
-//! The connection that hears: words of the other nodes always, messages while this node leads.
+//! The subscribing connection. It always receives election messages, and receives application messages while this node
+//! leads.
 //!
-//! Invariants: messages are taken in the order in which Redis gives them, and none is read before there is room for it: what
-//! waits does so at Redis; a change of the lead is seen in its place among them.
+//! Invariants:
+//! - Messages are processed in the order in which Redis delivers them.
+//! - Reading pauses while the inbound buffer is full, so the backlog stays in Redis.
+//! - A change of leader takes effect at its exact position among the messages.
 
 use std::{convert::Infallible, pin::pin, time::Duration};
 
@@ -26,10 +29,10 @@ use crate::{
     },
 };
 
-/// What Redis is asked to repeat when all subscriptions are made.
+/// The `PING` payload whose echo confirms that all subscriptions are active.
 const LISTENING: &str = "listening";
 
-/// Hears for as long as the node lives.
+/// Runs the subscribing connection and reconnects after errors. Never returns.
 pub(super) async fn run(bridge: &Bridge) {
     let mut lead = Lead::new(bridge.uid.clone());
     let mut inbound = Inbound::new(bridge);
@@ -56,7 +59,7 @@ struct Ear<'a, 'b> {
     link: Link,
     lead: &'a mut Lead,
     inbound: &'a mut Inbound<'b>,
-    /// Another node waits for a word when all is done that this one took.
+    /// Whether the next leader is waiting for this node's `rests`, which is due once all its messages are acknowledged.
     owes: bool,
 }
 
@@ -123,7 +126,7 @@ impl Ear<'_, '_> {
         let (patterns, channels) = self.subjects();
         self.change(b"PSUBSCRIBE", &patterns).await?;
         self.change(b"SUBSCRIBE", &channels).await?;
-        // Redis answers in order: when this comes back, all of them are made.
+        // Redis replies in order, so the reply to this ping confirms all subscriptions.
         self.say(&[&[b"PING", LISTENING.as_bytes()]]).await
     }
 
@@ -133,10 +136,10 @@ impl Ear<'_, '_> {
         self.change(b"UNSUBSCRIBE", &channels).await
     }
 
-    /// Patterns and channels of messages.
+    /// The patterns and channels that the leader subscribes to.
     ///
-    /// Old servers wait for as many answers as there are subscribers of a channel of requests; those by pattern are not counted.
-    /// So whoever answers subscribes to the channel, and whoever does not, by pattern.
+    /// Socket.IO servers expect one response per subscriber of a request channel, not counting pattern subscribers. So
+    /// the node subscribes to the channel where it responds, and by pattern where it does not.
     fn subjects(&self) -> (Vec<String>, Vec<String>) {
         let (names, settings) = (&self.bridge.channels, self.bridge.settings());
         let mut patterns = vec![names.broadcasts()];
@@ -166,7 +169,7 @@ impl Ear<'_, '_> {
         self.link.say(&out).await
     }
 
-    /// Something that Redis says.
+    /// Handles one reply or pushed message from Redis.
     async fn handle(&mut self, reply: Reply) -> Result<(), LinkError> {
         match reply.as_slice() {
             [Part::Bytes(kind), Part::Bytes(said)] if kind == "pong" && said == LISTENING => {
@@ -182,14 +185,14 @@ impl Ear<'_, '_> {
                     self.message(channel, payload).await;
                 }
             }
-            // A bridge that hears only some of it would pass for a good one.
+            // Fail on a rejected subscription, or a bridge that misses some channels would look healthy.
             [Part::Error(why)] => return Err(LinkError::Refused(excerpt(&String::from_utf8_lossy(why)))),
             _ => {}
         }
         Ok(())
     }
 
-    /// A message, a request or a word: whatever came on a channel.
+    /// Dispatches a broadcast, a request or an election message by its channel.
     async fn message(&mut self, channel: &Bytes, payload: &Part) {
         let (channel, payload) = match (ByteString::try_from(channel.clone()), payload) {
             (Ok(channel), Part::Bytes(payload)) => (channel, payload),
@@ -211,7 +214,7 @@ impl Ear<'_, '_> {
         }
     }
 
-    /// A word of a node. Those of other clusters are none, nor are those of nodes that cannot be reached.
+    /// Handles an election message. Those from other clusters and from unreachable nodes are ignored.
     fn word(&mut self, payload: &[u8]) {
         let said = std::str::from_utf8(payload).ok().and_then(|said| said.split_once(' '));
         let Some((word, by)) = said.and_then(|(word, by)| Some((Word::read(word)?, by))) else {

@@ -1,37 +1,37 @@
-//! Words about members, the links between them, and slots.
+//! Label values for cluster members, links and slots.
 //!
-//! Invariants: as in `label`.
+//! Invariants: every set of values is fixed, and a released value never changes.
 
 use super::Label;
 
 label! {
     /// State of a member of the cluster.
     MemberState as "state" {
-        Alive = "alive", "Answers.";
-        Suspect = "suspect", "Does not answer, not yet given up.";
-        Draining = "draining", "Announced its leave.";
-        Down = "down", "Given up.";
+        Alive = "alive", "Responds to probes.";
+        Suspect = "suspect", "Does not respond, but is not yet declared down.";
+        Draining = "draining", "Is shutting down gracefully.";
+        Down = "down", "Declared down.";
     }
 }
 
 label! {
-    /// What happened to another member of the cluster.
+    /// A state change of another cluster member.
     MemberEvent as "event" {
-        Joined = "joined", "A process that was not there, or was given up, is.";
-        Suspected = "suspected", "It does not answer.";
-        Cleared = "cleared", "It answers again.";
-        Draining = "draining", "It announced its leave.";
-        Down = "down", "It was given up, or left.";
+        Joined = "joined", "A new member joined, or one that was down returned.";
+        Suspected = "suspected", "The member stopped responding.";
+        Cleared = "cleared", "A suspected member responds again.";
+        Draining = "draining", "The member began a graceful shutdown.";
+        Down = "down", "The member was declared down, or left.";
     }
 }
 
 label! {
-    /// What this node is in a slot.
+    /// This node's role in a slot.
     SlotRole as "role" {
-        Owner = "owner", "It orders the slot.";
-        Replica = "replica", "It holds everything that anybody has seen.";
-        Syncing = "syncing", "It is a replica that is still being told what it lacks.";
-        Witness = "witness", "It votes.";
+        Owner = "owner", "This node orders the slot's messages.";
+        Replica = "replica", "This node is an in-sync replica, with every committed message.";
+        Syncing = "syncing", "This node is a replica that is still being backfilled.";
+        Witness = "witness", "This node only votes.";
     }
 }
 
@@ -40,29 +40,29 @@ label! {
     LinkState as "state" {
         Up = "up", "Carries frames.";
         Connecting = "connecting", "Being dialled.";
-        Down = "down", "Its node does not answer.";
+        Down = "down", "The peer does not respond.";
     }
 }
 
 label! {
-    /// Why something was refused on the mesh port, in the order of `mesh::RefusalReason::ALL`.
+    /// Why a connection or message was refused on the mesh port, in the order of `mesh::RefusalReason::ALL`.
     MeshRefusal as "reason" {
-        Key = "key", "No cluster key, another one, or no TLS of ours.";
-        Timeout = "timeout", "A handshake or greeting that was not finished in time.";
+        Key = "key", "The peer has no cluster key or a different one, or does not speak the mesh's TLS.";
+        Timeout = "timeout", "The TLS handshake or the hello timed out.";
         Crowded = "crowded", "Too many handshakes at once.";
-        Version = "version", "Another protocol, number of slots or of lanes.";
-        Identity = "identity", "A certificate of another node.";
+        Version = "version", "A different protocol version, slot count or lane count.";
+        Identity = "identity", "The certificate belongs to a different node.";
         Twin = "twin", "A node that was started twice.";
-        Malformed = "malformed", "Bytes that are no frame where one was due.";
+        Malformed = "malformed", "Bytes that are not a valid frame.";
         Gossip = "gossip", "A gossip packet or roster that cannot be read.";
-        Question = "question", "A question that cannot be read or is too large.";
+        Question = "question", "A request that cannot be decoded or is too large.";
     }
 }
 
-const _: () = assert!(MeshRefusal::ALL.len() == mesh::RefusalReason::ALL.len(), "one word per reason");
+const _: () = assert!(MeshRefusal::ALL.len() == mesh::RefusalReason::ALL.len(), "one label value per reason");
 
 label! {
-    /// A lane of a link: that of a slot is `slot % 4`.
+    /// A lane of a link. A slot uses lane `slot % 4`.
     Lane as "lane" {
         L0 = "0", "Slots 0, 4, 8, …";
         L1 = "1", "Slots 1, 5, 9, …";
@@ -71,14 +71,14 @@ label! {
     }
 }
 
-const _: () = assert!(Lane::ALL.len() == mesh::LANES as usize, "one word per lane");
+const _: () = assert!(Lane::ALL.len() == mesh::LANES as usize, "one label value per lane");
 
 label! {
-    /// Why a room's frame came from another node.
+    /// Why another node sent a room's frame to this node.
     Purpose as "purpose" {
-        Publish = "publish", "This node orders the room.";
-        Keep = "keep", "It holds the second copy.";
-        Show = "show", "It has members.";
+        Publish = "publish", "This node owns the room and orders the frame.";
+        Keep = "keep", "This node is the room's replica.";
+        Show = "show", "This node has members in the room.";
     }
 }
 

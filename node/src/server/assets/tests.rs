@@ -1,4 +1,4 @@
-//! Tests of the served files: tags, compression, policies, and that the bundle is the one it claims to be.
+//! Tests of the served files: ETags, compression, security headers and the client bundle's version.
 
 use std::io::Read;
 
@@ -35,7 +35,7 @@ fn every_file_unpacks_to_what_is_served_plain_and_the_bundle_shrinks_to_a_third(
         assert_ne!(
             header(&plain, header::ETAG),
             header(&packed, header::ETAG),
-            "a strong tag names one representation"
+            "a strong ETag identifies one representation"
         );
     }
     let packed = get(&assets, "/socket.io/socket.io.min.js", &[GZIP]);
@@ -58,7 +58,7 @@ fn a_copy_the_client_has_is_not_sent_again() {
         assert_eq!(response.status(), StatusCode::OK, "{unknown}");
     }
     let plain = get(&assets, "/socket.io/socket.io.js", &[(header::IF_NONE_MATCH, &tag)]);
-    assert_eq!(plain.status(), StatusCode::OK, "the compressed copy is no use to a client that asks for the plain one");
+    assert_eq!(plain.status(), StatusCode::OK, "the ETag of the compressed file must not match the plain file");
 }
 
 #[test]

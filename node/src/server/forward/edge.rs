@@ -1,7 +1,9 @@
-//! The node that a request came to: brings it to the session's node and the answer to the client.
+//! The edge side of forwarding: sends a client's request to the session's node and returns the reply to the client.
 //!
-//! Invariants: every request that is carried is counted once, by how it ended; the owner is told that an answer arrived only
-//! when it is here whole; a future that is dropped (the client left) resets its pipe, which tells the owner.
+//! Invariants:
+//! - Every forwarded request is counted once, by its outcome.
+//! - The edge confirms a reply to the owner only after receiving all of it.
+//! - If the client disconnects, the dropped future resets its pipe, which notifies the owner.
 
 use std::{future::Future, pin::pin, rc::Rc, time::Duration};
 
@@ -30,28 +32,30 @@ use crate::{
     },
 };
 
-/// Packets of a poll's answer, each of which may be as large as the client's largest, and a third larger as base64.
+/// Bounds the size of a poll reply, as a multiple of the maximum packet size. Base64 makes a binary packet a third
+/// larger.
 const ANSWER_PACKETS: usize = 32;
-/// The size assumed for those packets at least, because a history reply may be larger than a small `max_payload`.
+/// The minimum packet size assumed for that bound, because a history reply may be larger than a small `max_payload`.
 const PACKET_BYTES_MIN: usize = 1 << 20;
 /// How long the session's node may delay its reply to a POST as backpressure.
 const POST_DELAY_MAX: Duration = Duration::from_secs(600);
 
-/// How long a poll waits here at least while this node stops: a balancer that still sends it here would send it again at once.
+/// The minimum time that a forwarded poll is held during shutdown. Without it, a load balancer that still routes to
+/// this node would cause a tight polling loop.
 const POLL_LEAST: Duration = Duration::from_secs(1);
 
-/// Why a request was not answered by the session's node.
+/// Why a forwarded request got no reply from the session's node.
 #[derive(Debug)]
 enum Failed {
-    /// That node, or that life of it, is not there.
+    /// The node is unreachable or has restarted.
     Gone,
-    /// Too much is carried there already.
+    /// Too many requests are already being forwarded to the node.
     Busy,
-    /// It did not do in time what it could have done at once.
+    /// The node did not respond in time.
     Late,
-    /// The link broke, or what came is no answer.
+    /// The link failed, or the reply was malformed.
     Lost,
-    /// The client's own body is to blame.
+    /// The client's request body was rejected.
     Body(PollReply),
 }
 
@@ -69,18 +73,18 @@ impl From<Failed> for PollReply {
     fn from(failed: Failed) -> PollReply {
         match failed {
             Failed::Gone | Failed::Late | Failed::Lost => Refusal::UNKNOWN_SID.into(),
-            Failed::Busy => PollReply::busy("too much is being carried to the node of this session\n"),
+            Failed::Busy => PollReply::busy("too many requests are being forwarded to the node of this session\n"),
             Failed::Body(reply) => reply,
         }
     }
 }
 
-/// Answers a poll of a session on another node.
+/// Serves a poll of a session on another node.
 pub(crate) async fn poll(shard: &Rc<Shard>, sid: Sid) -> PollReply {
     let polled = async {
         let context = shard.context();
         let pipe = open(context, What::Poll, sid).await?;
-        // A session says something at least as often as it pings.
+        // A session sends a packet at least once per ping interval.
         let session = context.settings().session.clone();
         let longest = session.ping_interval + session.ping_timeout + PATIENCE;
         let mut answer = pin!(answer(context, &pipe, None, longest));
@@ -98,14 +102,14 @@ pub(crate) async fn poll(shard: &Rc<Shard>, sid: Sid) -> PollReply {
     counted(shard, ForwardKind::Poll, polled).await.unwrap_or_else(PollReply::from)
 }
 
-/// Completes when this node stops and a poll that begins now has had its moment.
+/// Completes when shutdown releases the forwarded polls, but no earlier than `POLL_HOLD_MIN` from now.
 async fn last_call(context: &Context) {
     sleep_until(Instant::now() + POLL_LEAST).await;
     context.departure.last_call().cancelled().await;
 }
 
-/// Gives a poll back that waits here for its answer: the session answers it now, if by saying nothing, and the client asks
-/// again, at another node.
+/// Releases a waiting poll. The session replies immediately, with a noop if it has no packets, and the client polls
+/// again through another node.
 async fn hand_back(
     pipe: &Pipe,
     answer: impl Future<Output = Result<PollReply, Failed>>,
@@ -114,12 +118,12 @@ async fn hand_back(
     pipe.finish().await;
     match timeout(PATIENCE, answer).await {
         Ok(Ok(answer)) => answer,
-        // That node is gone, or hangs: the client learns it by its next poll.
+        // The owner is gone or unresponsive. The client finds out with its next poll.
         Ok(Err(_)) | Err(_) => PollReply::noop(revision),
     }
 }
 
-/// Answers a POST to a session on another node.
+/// Serves a POST to a session on another node.
 pub(crate) async fn post(shard: &Rc<Shard>, sid: Sid, body: impl Source) -> PollReply {
     let posted = async {
         let context = shard.context();
@@ -131,7 +135,7 @@ pub(crate) async fn post(shard: &Rc<Shard>, sid: Sid, body: impl Source) -> Poll
         let pipe = open(context, What::Post, sid).await?;
         let early = tokio::select! {
             biased;
-            // A refusal comes before the body has.
+            // The owner can refuse the request before the whole body is sent.
             early = pipe.recv() => Some(early?.ok_or(Failed::Lost)?),
             sent = pass_on(context, &pipe, &mut body) => { sent?; None }
         };
@@ -141,7 +145,7 @@ pub(crate) async fn post(shard: &Rc<Shard>, sid: Sid, body: impl Source) -> Poll
     counted(shard, ForwardKind::Post, posted).await.unwrap_or_else(PollReply::from)
 }
 
-/// A pipe for a WebSocket of a session on another node, or what its client is told instead.
+/// Opens a pipe for the WebSocket of a session on another node, or returns the refusal for the client.
 pub(crate) async fn upgrade(shard: &Rc<Shard>, sid: Sid) -> Result<Box<Pipe>, PollReply> {
     let opened = async {
         let context = shard.context();
@@ -155,7 +159,7 @@ pub(crate) async fn upgrade(shard: &Rc<Shard>, sid: Sid) -> Result<Box<Pipe>, Po
     counted(shard, ForwardKind::Upgrade, opened).await?
 }
 
-/// Carries the bytes of a WebSocket until it ends.
+/// Relays the bytes of a WebSocket until it closes.
 pub(crate) async fn carry(shard: Rc<Shard>, sid: Sid, pipe: Box<Pipe>, client: impl AsyncRead + AsyncWrite) {
     struct Open<'a>(&'a Rc<Shard>, usize);
     impl Drop for Open<'_> {
@@ -170,17 +174,19 @@ pub(crate) async fn carry(shard: Rc<Shard>, sid: Sid, pipe: Box<Pipe>, client: i
     relay::run(&pipe, client).await;
 }
 
-/// Has the node of this session send its client away, whose WebSocket is carried here. If it cannot be told the WebSocket
-/// ends with this node.
+/// Requests that the session's node disconnect a client whose WebSocket this node relays. If the request fails, the
+/// WebSocket closes when this node exits.
 pub(crate) async fn send_away(shard: Rc<Shard>, sid: Sid) {
     match open(shard.context(), What::Leave, sid).await {
-        // A pipe that is dropped before it was heard is withdrawn: that node ends it when it has done what it says.
+        // Dropping the pipe early would cancel the request. The owner closes it after disconnecting the client.
         Ok(pipe) => drop(timeout(PATIENCE, pipe.recv()).await),
-        Err(error) => tracing::debug!(?error, "a node was not told to send a carried client away"),
+        Err(error) => {
+            tracing::debug!(?error, "could not request that the session's node disconnect a forwarded client")
+        }
     }
 }
 
-/// Opens a pipe to the node with the session.
+/// Opens a pipe to the session's node.
 async fn open(context: &Context, what: What, sid: Sid) -> Result<Pipe, Failed> {
     let mesh = context.mesh.as_ref().ok_or(Failed::Gone)?;
     let node = NodeId(sid.node());
@@ -195,7 +201,7 @@ async fn open(context: &Context, what: What, sid: Sid) -> Result<Pipe, Failed> {
     Ok(timeout(PATIENCE, mesh.open_pipe(node, lasts, head)).await.map_err(|_| Failed::Late)??)
 }
 
-/// Sends the body. An owner that takes no more of it has an answer.
+/// Sends the request body. If the owner stops reading, it has already replied, so that is not an error.
 async fn pass_on(context: &Context, pipe: &Pipe, body: &mut Paced<impl Source>) -> Result<(), Failed> {
     while let Some(piece) = body.next().await.map_err(blame(context))? {
         if timeout(PATIENCE, pipe.send(piece)).await.map_err(|_| Failed::Busy)?.is_err() {
@@ -210,7 +216,8 @@ fn blame(context: &Context) -> impl Fn(NoBody) -> Failed {
     |why| Failed::Body(why.answer(context))
 }
 
-/// The owner's answer, whose first piece may be here; the last word of it within `longest`.
+/// Receives the owner's reply. `first` is its first chunk, if already received. After a keep-alive, the reply must
+/// start within `longest`.
 async fn answer(context: &Context, pipe: &Pipe, first: Option<Bytes>, longest: Duration) -> Result<PollReply, Failed> {
     let mut word = match first {
         Some(first) => first,
@@ -238,7 +245,7 @@ async fn next(pipe: &Pipe, patience: Duration) -> Result<Bytes, Failed> {
     Ok(piece)
 }
 
-/// Counts how a request ended; one whose client left is dropped before it has.
+/// Runs a request and counts its outcome. A request that is dropped early counts as abandoned.
 async fn counted<T>(
     shard: &Rc<Shard>,
     kind: ForwardKind,

@@ -1,7 +1,8 @@
-//! The node with the session: does what its client wants, as if the client were here.
+//! The owner side of forwarding: serves a forwarded request as if the client were connected to this node.
 //!
-//! Invariants: the session's shard runs this, through the same calls as for a request of its own; whatever an edge does or
-//! leaves undone, a poll, a POST and a WebSocket are reported to their session when they end.
+//! Invariants:
+//! - This runs on the session's shard and uses the same calls as a local request.
+//! - The end of a poll, POST or WebSocket is always reported to the session, however the edge behaves.
 
 use std::{pin::pin, rc::Rc, time::Duration};
 
@@ -32,13 +33,13 @@ use crate::{
     util::clock,
 };
 
-/// A poll that is not answered by then is said to be heard, so that the edge knows that its session lives.
+/// If a request has no reply after this time, a keep-alive shows the edge that the session exists.
 const HEARD_AFTER: Duration = Duration::from_secs(1);
 
 /// The edge must accept this much of a reply within `PATIENCE`, however long the reply is.
 const REPLY_STEP_BYTES: usize = 256 * 1024;
 
-/// Serves what an edge brought for a session of this shard.
+/// Serves a request that an edge forwarded for a session of this shard.
 pub(crate) async fn serve(shard: Rc<Shard>, Forwarded { what, sid, pipe }: Forwarded) {
     match what {
         What::Poll => poll(&shard, sid, &pipe).await,
@@ -60,7 +61,7 @@ async fn post(shard: &Rc<Shard>, sid: Sid, pipe: &Pipe) {
     };
     let reply = tokio::select! {
         reply = &mut posted => reply,
-        // The reply is held back as backpressure. Without a sign of life the edge would give the session up.
+        // The reply is delayed as backpressure. Without a keep-alive, the edge would treat the session as lost.
         () = delayed => {
             let _ = timeout(PATIENCE, pipe.send(Word::Heard.encode())).await;
             posted.await
@@ -77,12 +78,12 @@ async fn poll(shard: &Rc<Shard>, sid: Sid, pipe: &Pipe) {
             biased;
             reply = poll.answered() => break reply,
             said = pipe.recv(), if !given_back => match said {
-                // The edge stops, and hands over what there is now.
+                // The edge is shutting down and needs the reply now.
                 Ok(None) => {
                     given_back = true;
                     shard.tell(shard.number(), Message::Http(HttpMessage::GetReleased { sid }));
                 }
-                // The client left, or the link broke: the poll is dropped, which tells the session.
+                // The client disconnected or the link failed. Dropping the poll notifies the session.
                 Ok(Some(_)) | Err(_) => return,
             },
             () = sleep(HEARD_AFTER), if !heard => {
@@ -95,7 +96,7 @@ async fn poll(shard: &Rc<Shard>, sid: Sid, pipe: &Pipe) {
     };
     drop(poll);
     let matters = reply.matters();
-    // An edge that has the whole reply finishes, and sends nothing else. One that gave the poll back has finished already.
+    // The edge confirms a complete reply by finishing the pipe. An edge that released the poll has already finished it.
     let mut confirmed = pin!(async { given_back || matches!(pipe.recv().await, Ok(None)) });
     let mut sent = pin!(say(pipe, reply));
     let arrived = tokio::select! {
@@ -121,7 +122,7 @@ async fn upgrade(shard: &Rc<Shard>, sid: Sid, pipe: &Pipe) {
     }
 }
 
-/// Sends a whole answer.
+/// Sends a complete reply to the edge.
 async fn say(pipe: &Pipe, reply: PollReply) -> Result<(), PipeError> {
     let (word, mut body) = reply.into_word();
     let send = async |bytes| timeout(PATIENCE, pipe.send(bytes)).await.unwrap_or(Err(PipeError::Lost));
@@ -133,7 +134,7 @@ async fn say(pipe: &Pipe, reply: PollReply) -> Result<(), PipeError> {
     Ok(())
 }
 
-/// The body of a POST as an edge sends it.
+/// The body of a forwarded POST, read from the pipe.
 struct Sent<'a> {
     pipe: &'a Pipe,
     /// Notified when the whole body has arrived.

@@ -1,7 +1,10 @@
-//! A WebSocket's bytes between a socket and a pipe, as they are, at both ends alike.
+//! Copies a WebSocket's bytes unchanged between a socket and a mesh pipe. The edge and the owner both use it.
 //!
-//! Invariants: what waits here for a slow socket is at most a pipe's window, since bytes count as taken when the socket has
-//! them; each direction ends as it ended on the other side; once one has ended the other has [`GOODBYE`], and no more.
+//! Invariants:
+//! - At most one pipe window is buffered for a slow socket, because bytes are acknowledged only after they are written
+//!   to the socket.
+//! - Each direction ends in the same way as it ended on the other side.
+//! - After one direction ends, the other has at most [`HALF_CLOSE_TIMEOUT`] to finish.
 
 use std::{io, time::Duration};
 
@@ -13,12 +16,12 @@ use tokio::{
     time::sleep,
 };
 
-/// How long one direction may outlive the other: longer than a session waits for a client to close its side.
+/// How long one direction may outlive the other. It is longer than a session waits for a client to close its side.
 const GOODBYE: Duration = Duration::from_secs(10);
-/// What is read of the socket at once.
+/// The size of one read from the socket.
 const READ_BYTES: usize = 4 * 1024;
 
-/// What ended a relay before its time; nobody has to know which.
+/// An error that ends a relay early. It is only logged.
 #[derive(Debug, thiserror::Error)]
 enum Ended {
     #[error(transparent)]
@@ -27,15 +30,15 @@ enum Ended {
     Pipe(#[from] PipeError),
 }
 
-/// Carries bytes until both directions have ended, or either broke.
+/// Relays bytes until both directions have ended or either fails.
 pub(super) async fn run(pipe: &Pipe, socket: impl AsyncRead + AsyncWrite) {
     let (mut read, mut write) = tokio::io::split(socket);
-    // Not bounded by itself: the pipe's window is.
+    // The pipe's flow control window bounds this channel.
     let (queue, mut queued) = mpsc::unbounded_channel();
     let one_ended = Notify::new();
     let arrive = async move {
         while let Some(piece) = pipe.recv().await? {
-            // Without a reader the socket broke, which ends this too.
+            // The receiver is gone only if the socket failed, which also ends this future.
             let _ = queue.send(piece);
         }
         Ok::<_, Ended>(())
@@ -69,7 +72,7 @@ pub(super) async fn run(pipe: &Pipe, socket: impl AsyncRead + AsyncWrite) {
     tokio::select! {
         ended = async { tokio::try_join!(arrive, hand_on, send) } => {
             if let Err(error) = ended {
-                tracing::debug!(%error, "a forwarded WebSocket broke");
+                tracing::debug!(%error, "a forwarded WebSocket failed");
             }
         }
         () = goodbye => {}

@@ -1,35 +1,36 @@
-//! Whether a client says more than this node takes.
+//! Detects a client that sends faster than this node reads.
 //!
-//! Invariant: one read that leaves nothing behind proves nothing. Most of a flood waits in the sender's kernel, which sends more when
-//! there is room: a client has caught up when the next read, too, leaves nothing, or finds nothing.
+//! Invariant: one read that empties the socket does not end a backlog. Most of a flood waits in the sender's kernel,
+//! which sends more once the receive window opens. A client has caught up when the next read also empties the socket or
+//! finds no data.
 
 use std::time::{Duration, Instant};
 
-/// For so long more may wait of a client all the time. What it asks then is refused until it has caught up: otherwise it would be
-/// answered later and later, for as long as the kernels have room, and the node would still be busy with it long after the rush.
+/// How long a client may have a continuous backlog. After that, its requests are refused until it catches up. Otherwise
+/// its latency would grow until the kernel buffers fill, and the node would stay busy long after the burst.
 const STANDING_MAX: Duration = Duration::from_millis(500);
-/// Reads that are refused in a row before others are heard: some milliseconds.
+/// The number of consecutive late reads after which the reader yields to other clients. They take a few milliseconds.
 const LATE_READS: u8 = 16;
 
-/// What waits of one client.
+/// The state of one client's unread input.
 #[derive(Debug, Default)]
 pub(super) struct Backlog {
-    /// In a box: nobody else pays for it.
+    /// Boxed, so that clients without a backlog pay only for a pointer.
     standing: Option<Box<Standing>>,
 }
 
 #[derive(Debug)]
 struct Standing {
     since: Instant,
-    /// The last read left nothing behind.
+    /// Whether the last read emptied the socket.
     emptied: bool,
-    /// Reads that came too late since it last gave way.
+    /// The number of late reads since the reader last yielded.
     late_reads: u8,
 }
 
 impl Backlog {
-    /// A read left something behind, or did not; whether what was read has waited for too long. Mostly nobody has to look at the
-    /// clock for that.
+    /// Records a read, where `left` means that more data is waiting. Returns whether the data just read has waited too
+    /// long. The clock is read only while there is a backlog.
     pub(super) fn note(&mut self, left: bool, now: impl FnOnce() -> Instant) -> bool {
         if !left && self.standing.as_ref().is_none_or(|standing| standing.emptied) {
             self.clear();
@@ -44,12 +45,12 @@ impl Backlog {
         late
     }
 
-    /// A read found nothing.
+    /// Ends the backlog, for example after a read that found no data.
     pub(super) fn clear(&mut self) {
         self.standing = None;
     }
 
-    /// Whether others are to be heard before more of this client is refused; the count begins anew then.
+    /// Whether the reader should yield to other clients. If so, resets the count of late reads.
     pub(super) fn gives_way(&mut self) -> bool {
         let due = self.standing.as_mut().filter(|standing| standing.late_reads >= LATE_READS);
         due.map(|standing| standing.late_reads = 0).is_some()
@@ -71,10 +72,10 @@ mod tests {
     fn whoever_is_behind_all_the_time_is_late_until_nothing_waits() {
         let mut backlog = Backlog::default();
         let mut note = |left, ms| backlog.note(left, at(ms));
-        assert!(!note(true, 0) && !note(false, 499) && !note(false, 501), "it caught up in time");
+        assert!(!note(true, 0) && !note(false, 499) && !note(false, 501), "the client caught up in time");
         assert!(!note(true, 600) && !note(true, 1_100));
         assert!(note(true, 1_101) && note(false, 9_000));
-        assert!(!note(false, 9_001) && !note(true, 9_002), "it begins anew");
+        assert!(!note(false, 9_001) && !note(true, 9_002), "a new backlog restarts the timer");
     }
 
     #[test]

@@ -1,36 +1,37 @@
-//! Where a client is in its stream of WebSocket frames (RFC 6455, 5.2): between messages, or in the middle of one.
+//! Tracks whether a client's WebSocket stream (RFC 6455, 5.2) is between messages or inside a message.
 //!
-//! Invariants: only lengths are read here, nothing is judged, copied or unmasked: that is the parser's; however the stream is
-//! cut into pieces, the answer is the same.
+//! Invariants:
+//! - Only frame lengths are read here. Validation, copying and unmasking are left to the parser.
+//! - The result does not depend on how the stream is split into reads.
 
-/// Bytes that a client puts between the header of a frame and its payload.
+/// The size of the masking key between a client frame's header and its payload.
 const MASK: u64 = 4;
 
-/// See the module.
+/// The position within a stream of WebSocket frames.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Frames {
-    /// What has come of the next header.
+    /// The bytes of the next frame header received so far.
     header: [u8; 10],
     have: usize,
-    /// Bytes of the frame that are missing.
+    /// The number of bytes still missing from the current frame.
     missing: u64,
-    /// Frames of the message that is not complete.
+    /// The number of frames of the incomplete message.
     fragments: usize,
-    /// Frames of the message that had most.
+    /// The highest number of frames in any one message.
     most: usize,
-    /// The frame under way is a message's, or part of one; and its last.
+    /// Whether the current frame is a data frame. `last` is its FIN bit.
     data: bool,
     last: bool,
 }
 
 impl Frames {
-    /// Passes over bytes of the stream.
+    /// Advances over the next bytes of the stream.
     pub(super) fn pass(&mut self, mut bytes: &[u8]) {
         while let Some((first, rest)) = bytes.split_first() {
             if self.missing > 0 {
                 let skipped = self.missing.min(bytes.len() as u64);
                 self.missing -= skipped;
-                // What is skipped is part of a slice, so it fits.
+                // `skipped` is at most the slice's length, so the conversion cannot fail.
                 bytes = &bytes[usize::try_from(skipped).unwrap_or(bytes.len())..];
                 self.settle();
                 continue;
@@ -51,17 +52,17 @@ impl Frames {
         }
     }
 
-    /// Frames of the message that had most, complete or not.
+    /// The highest number of frames in any one message, complete or not.
     pub(super) fn most_fragments(&self) -> usize {
         self.most
     }
 
-    /// Whether nothing is incomplete.
+    /// Whether the stream is between messages, with no partial frame or message.
     pub(super) fn is_at_rest(&self) -> bool {
         self.have == 0 && self.missing == 0 && self.fragments == 0
     }
 
-    /// The length of the payload, when the header is complete.
+    /// The payload length, or `None` while the header is incomplete.
     fn length(&self) -> Option<u64> {
         let [_, short, long @ ..] = self.header;
         match (short & 0x7f, self.have) {
@@ -141,7 +142,7 @@ mod tests {
                 frames.pass(piece);
                 rest = left;
             }
-            // What is left over of earlier headers in the buffer says nothing.
+            // Compare results instead of the structs, because the buffer holds stale bytes of earlier headers.
             let whole = after(&stream);
             prop_assert_eq!((frames.most_fragments(), frames.is_at_rest()), (whole.most_fragments(), whole.is_at_rest()));
         }

@@ -1,8 +1,9 @@
-//! Long-polling requests of a session, wherever it lives.
+//! Serves the long-polling requests of local and remote sessions.
 //!
-//! Invariants: the session's shard decides, the shard with the connection only carries; a client that goes away in the
-//! middle of a request, or never finishes it, is always reported to the session (`OpenPoll`, `OpenPost`), so that no poll
-//! and no POST stays open for ever, and packets that did not arrive end their session.
+//! Invariants:
+//! - The session's shard makes all decisions. The shard that holds the connection only relays.
+//! - A request that the client aborts or never finishes is always reported to the session (`OpenPoll`, `OpenPost`). So
+//!   no poll or POST stays open forever, and undelivered packets close their session.
 
 use std::{rc::Rc, time::Duration};
 
@@ -27,18 +28,18 @@ use crate::{
     util::clock,
 };
 
-/// A body that comes more slowly than `RATE_MIN` is given up early: so much time it has whatever comes, and then what it
-/// earns.
+/// The initial time allowance for a request body. Every `RATE_MIN` bytes received add one second.
 const BODY_GRACE: Duration = Duration::from_secs(5);
 
 /// The shortest interval at which a session is notified of a body's progress.
 const PROGRESS_EVERY: Duration = Duration::from_millis(50);
 
-/// Answers a POST to the session `sid` of the shard `at` of this process, wherever its body comes from.
+/// Serves a POST to the session `sid` on the local shard `at`. The body comes from the client or from a forwarding
+/// node.
 pub(crate) async fn post(shard: &Rc<Shard>, at: u8, sid: Sid, body: impl Source) -> PollReply {
     let (reply, started) = oneshot::channel();
     shard.tell(at, Message::Http(HttpMessage::PostStarted { sid, reply }));
-    // From here on the session may have an open POST, whether we live to hear it or not.
+    // From here on the session may have an open POST, even if this future is dropped before the reply arrives.
     let mut open = OpenPost { shard, at, sid, over: false };
     let max = match started.await {
         Ok(Ok(max)) => max,
@@ -61,7 +62,7 @@ pub(crate) async fn post(shard: &Rc<Shard>, at: u8, sid: Sid, body: impl Source)
     answer.await.unwrap_or_else(|_| Refusal::UNKNOWN_SID.into())
 }
 
-/// A poll that waits for its answer; dropped before it has it, when the client goes away, it tells the session.
+/// A poll that waits for its reply. If the client disconnects first, dropping this value notifies the session.
 pub(crate) struct OpenPoll<'a> {
     shard: &'a Rc<Shard>,
     at: u8,
@@ -70,14 +71,14 @@ pub(crate) struct OpenPoll<'a> {
 }
 
 impl<'a> OpenPoll<'a> {
-    /// Asks the shard `at` of this process for what there is for its session `sid`.
+    /// Requests the pending packets of the session `sid` from the local shard `at`.
     pub(crate) fn begin(shard: &'a Rc<Shard>, at: u8, sid: Sid) -> OpenPoll<'a> {
         let (reply, answer) = oneshot::channel();
         shard.tell(at, Message::Http(HttpMessage::Get { sid, reply }));
         OpenPoll { shard, at, sid, answer }
     }
 
-    /// The answer. Cancel safe; once it came, do not ask again.
+    /// Waits for the reply. Cancel safe. Must not be called again after it has returned.
     pub(crate) async fn answered(&mut self) -> PollReply {
         (&mut self.answer).await.unwrap_or_else(|_| Refusal::UNKNOWN_SID.into())
     }
@@ -91,8 +92,8 @@ impl Drop for OpenPoll<'_> {
     }
 }
 
-/// Takes no answer any more. `None` if it was taken before; otherwise whether there was one that is lost now. One that
-/// is on its way comes back to its sender.
+/// Closes the reply channel. Returns `None` if the reply was already received, otherwise whether a reply with data was
+/// lost. A reply that is sent later is returned to its sender.
 fn given_up(answer: &mut oneshot::Receiver<PollReply>) -> Option<bool> {
     if answer.is_terminated() {
         return None;
@@ -101,7 +102,7 @@ fn given_up(answer: &mut oneshot::Receiver<PollReply>) -> Option<bool> {
     Some(answer.try_recv().is_ok_and(|lost| lost.matters()))
 }
 
-/// A POST whose body is on its way; dropped before the body was there, it tells the session.
+/// A POST whose body is still arriving. Dropping this value before the body is complete notifies the session.
 struct OpenPost<'a> {
     shard: &'a Rc<Shard>,
     at: u8,
@@ -117,16 +118,16 @@ impl Drop for OpenPost<'_> {
     }
 }
 
-/// A body that comes piece by piece.
+/// A request body that arrives in chunks.
 pub(crate) trait Source {
-    /// Bytes it has at least, as far as that is known.
+    /// The known lower bound of the body's size in bytes.
     fn least(&self) -> u64;
 
-    /// The next piece; `None` at the end.
+    /// Returns the next chunk, or `None` at the end.
     async fn next(&mut self) -> Option<Result<Bytes, Broken>>;
 }
 
-/// The rest of a body will not come.
+/// The body was interrupted before its end.
 #[derive(Debug)]
 pub(crate) struct Broken;
 
@@ -137,25 +138,25 @@ impl Source for Incoming {
 
     async fn next(&mut self) -> Option<Result<Bytes, Broken>> {
         let frame = self.frame().await?;
-        // What is no data are trailers, which mean nothing here.
+        // Frames without data are trailers, which are ignored.
         Some(frame.map(|frame| frame.into_data().unwrap_or_default()).map_err(|_| Broken))
     }
 }
 
-/// Why there is no body.
+/// Why a request body could not be read.
 pub(crate) enum NoBody {
-    /// It broke off.
+    /// The body was interrupted.
     Broken,
-    /// It has more than so many bytes.
+    /// The body exceeds this limit in bytes.
     Beyond(usize),
-    /// It came too slowly.
+    /// The body arrived too slowly.
     Late,
-    /// It is large, and memory is short.
+    /// The body is large and the node is under memory pressure.
     Memory,
 }
 
 impl NoBody {
-    /// What its client is told.
+    /// Counts the rejection and builds the reply for the client.
     pub(crate) fn answer(self, context: &Context) -> PollReply {
         match self {
             NoBody::Broken => Refusal::EMPTY.into(),
@@ -175,7 +176,7 @@ impl NoBody {
     }
 }
 
-/// A body within its limits of bytes and time, refused as soon as it is known to be beyond them.
+/// A body reader that enforces size and time limits, and fails as soon as one is exceeded.
 pub(crate) struct Paced<S> {
     source: S,
     max: usize,
@@ -185,10 +186,10 @@ pub(crate) struct Paced<S> {
 }
 
 impl<S: Source> Paced<S> {
-    /// A body of at most `max` bytes that never pauses for longer than `patience`.
+    /// Wraps a body of at most `max` bytes that never pauses for longer than `idle_timeout`.
     ///
     /// # Errors
-    /// It says that it is larger.
+    /// The body's declared size exceeds `max`.
     pub(crate) fn new(source: S, max: usize, patience: Duration) -> Result<Paced<S>, NoBody> {
         if source.least() > max as u64 {
             return Err(NoBody::Beyond(max));
@@ -196,7 +197,7 @@ impl<S: Source> Paced<S> {
         Ok(Paced { source, max, patience, start: Instant::from_std(clock::now()), came: 0 })
     }
 
-    /// The next piece; `None` at the end.
+    /// Returns the next chunk, or `None` at the end.
     pub(crate) async fn next(&mut self) -> Result<Option<Bytes>, NoBody> {
         #[expect(clippy::cast_precision_loss, reason = "a body has far fewer than 2^52 bytes")]
         let earned = BODY_GRACE + Duration::from_secs_f64(self.came as f64 / RATE_MIN);
@@ -208,7 +209,7 @@ impl<S: Source> Paced<S> {
     }
 }
 
-/// Reads a whole body, and calls `on_progress` now and then while it arrives.
+/// Reads a whole body and calls `on_progress` periodically while it arrives.
 async fn read_body(
     source: impl Source,
     max: usize,

@@ -1,13 +1,13 @@
-//! One WebSocket's inbound half: bytes are read when there are some, parsed by tungstenite, and given to the shard as messages.
+//! The read half of a WebSocket: reads available bytes, parses them with tungstenite and passes the messages to the
+//! shard.
 //!
 //! Invariants:
-//! - a client that says nothing has neither buffer nor parser: a read goes to a buffer that all clients of the thread
-//!   share, and a parser lives as long as a message is incomplete;
-//! - nothing is ever written to the socket here. What tungstenite wants to say (a pong, the echo of a close) goes through
-//!   the connection's wire, so that it cannot land inside a frame that is half written;
-//! - the limits are set before the first byte is parsed: of bytes, of fragments, and of the time that a message may be
-//!   incomplete; nothing is parsed any more once the wire has ended, and the
-//!   socket is let go soon after.
+//! - An idle client has no buffer and no parser. Reads use a buffer shared by all clients of the thread, and a parser
+//!   lives only while a message is incomplete.
+//! - Nothing is written to the socket here. Frames from tungstenite (a pong, the echo of a close) go through the
+//!   connection's writer, so that they cannot land inside a partly written frame.
+//! - The limits on size, fragments and assembly time are set before the first byte is parsed.
+//! - Parsing stops once the connection has ended, and the socket is released soon after.
 
 use std::{
     future::poll_fn,
@@ -40,38 +40,40 @@ use crate::{
     util::{clock, conn_key::ConnKey},
 };
 
-/// What a parser takes at once, at least; larger messages grow it while they are read.
+/// The minimum size of a parser's read buffer. It grows while a larger message is read.
 const PARSE_BYTES: usize = 1_000;
 
-/// Each this many bytes allow one fragment beyond `limits.fragments`: browsers and libraries split large messages by size.
+/// One fragment beyond `limits.fragments` is allowed per this many bytes, because browsers and libraries split large
+/// messages by size.
 const BYTES_PER_FRAGMENT: usize = 4_096;
 
-/// How long a peer may take to close its side after ours. Closing at once would make its kernel throw away our last words
-/// if something of it was still under way.
+/// How long a client has to close its side after the node has closed its own. Closing the socket at once, with input
+/// still in flight, would make the client's kernel discard the node's final frames.
 const GOODBYE_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Reads a connection's WebSocket until it ends, beginning with `rest`, which came with the request for it.
+/// Starts reading a connection's WebSocket. `rest` holds the bytes that arrived together with the upgrade request.
 pub(crate) fn start(shard: &Rc<Shard>, key: ConnKey, line: Rc<Line>, rest: &[u8]) {
     let mut inbound = Inbound { shard: shard.clone(), key, incomplete: None, backlog: Backlog::default() };
     let heard = inbound.parse(&line, rest, false);
     shard.attend(inbound.run(line, heard));
 }
 
-/// Whether reading goes on. If not, how the peer ended it: whether as it should, and the code it is told if it broke the
-/// rules; nothing if our side ended it.
+/// Whether reading continues. `Break(None)` means that the node ended the connection. Otherwise the client ended it,
+/// and the pair holds whether the close was clean and the close code to send after a protocol violation.
 type Heard = ControlFlow<Option<(bool, Option<u16>)>>;
 
-/// What one WebSocket is read with. There is one for each client: keep it small.
+/// The read state of one WebSocket. There is one per client, so keep it small.
 struct Inbound {
     shard: Rc<Shard>,
     key: ConnKey,
-    /// There while a message is.
+    /// The parser, present only while a message is incomplete.
     incomplete: Option<Box<Parser>>,
     backlog: Backlog,
 }
 
 impl Inbound {
-    /// Cancel safe: dropping it leaves the connection without a reader, which the shard does only when it stops.
+    /// Reads until the connection ends. Cancel safe: dropping the future leaves the connection without a reader, which
+    /// the shard does only when it stops.
     #[expect(clippy::manual_async_fn, reason = "an `async fn` keeps its arguments twice")]
     fn run(mut self, line: Rc<Line>, mut heard: Heard) -> impl Future<Output = ()> {
         async move {
@@ -93,7 +95,7 @@ impl Inbound {
         }
     }
 
-    /// One read, unless the wire ends or the rest of a message is overdue before there is something.
+    /// Performs one read, unless the connection ends or an incomplete message times out first.
     fn poll_read(&mut self, line: &Rc<Line>, end: Pin<&mut Notified<'_>>, cx: &mut Context<'_>) -> Poll<Heard> {
         if line.has_ended() {
             return Poll::Ready(ControlFlow::Break(None));
@@ -116,7 +118,7 @@ impl Inbound {
         }
     }
 
-    /// Reads and parses what has come, if anything has.
+    /// Reads and parses the available bytes, if any.
     fn read(&mut self, line: &Rc<Line>) -> Heard {
         let shard = self.shard.clone();
         shard.with_scratch(|scratch| match line.tcp().try_read(scratch) {
@@ -125,7 +127,7 @@ impl Inbound {
                 let left = read == scratch.len() || line.tcp().has_ciphertext();
                 let late = self.backlog.note(left, clock::now) && !shard.context().settings().conduct.paces_messages();
                 let heard = self.parse(line, &scratch[..read], late);
-                // The time that one large message takes to arrive is no backlog.
+                // The time that one large message takes to arrive does not count as a backlog.
                 if self.incomplete.as_ref().is_some_and(|parser| parser.pending > scratch.len()) {
                     self.backlog.clear();
                 }
@@ -135,7 +137,7 @@ impl Inbound {
                 self.backlog.clear();
                 ControlFlow::Continue(())
             }
-            // It took nothing of what we wrote for as long as the kernel was told to be patient.
+            // The TCP user timeout expired: the client accepted none of the data written to it.
             Err(error) if error.kind() == io::ErrorKind::TimedOut => {
                 shard.with(|gateway| gateway.handle_stalled(self.key, line, clock::now()));
                 ControlFlow::Break(None)
@@ -144,13 +146,13 @@ impl Inbound {
         })
     }
 
-    /// Ends it for what the client does not finish.
+    /// Counts the rejection and closes the connection with code 1008 (policy violation).
     fn give_up(&self, why: RejectReason) -> Heard {
         self.shard.context().metrics.rejected.of(why).inc();
         ControlFlow::Break(Some((false, Some(1008))))
     }
 
-    /// Takes these bytes apart and gives every message in them to the shard; `late` if they have waited for too long.
+    /// Parses `bytes` and passes each complete message to the shard. `late` means that the bytes waited too long.
     fn parse(&mut self, line: &Rc<Line>, bytes: &[u8], late: bool) -> Heard {
         if bytes.is_empty() {
             return ControlFlow::Continue(());
@@ -202,22 +204,22 @@ impl Inbound {
     }
 }
 
-/// Takes frames apart by the rules of RFC 6455.
+/// A WebSocket frame parser (RFC 6455) with the limits of the current message.
 struct Parser {
     context: WebSocketContext,
     frames: Frames,
-    /// Bytes that a message may have.
+    /// The maximum message size in bytes.
     max: usize,
     /// Bytes passed to this parser.
     received: usize,
-    /// Bytes of the reads since the last complete message.
+    /// The bytes read since the last complete message.
     pending: usize,
     /// When the message must be complete.
     deadline: Option<Pin<Box<Sleep>>>,
 }
 
 impl Parser {
-    /// A parser that is given about so many bytes at first.
+    /// Creates a parser whose buffer is sized for a first input of `bytes`.
     fn new(bytes: usize) -> Parser {
         let mut config = WebSocketConfig::default();
         config.read_buffer_size = bytes.max(PARSE_BYTES);
@@ -228,7 +230,7 @@ impl Parser {
         Parser { context, frames: Frames::default(), max: 0, received: 0, pending: 0, deadline: None }
     }
 
-    /// From now on a message may have so many bytes.
+    /// Sets the maximum message size in bytes.
     fn allow(&mut self, max: usize) {
         if std::mem::replace(&mut self.max, max) != max {
             self.context.set_config(|config| {
@@ -238,7 +240,8 @@ impl Parser {
         }
     }
 
-    /// Extends the deadline of an incomplete message by what `bytes` earn, to at most `patience` from now.
+    /// Extends the deadline of an incomplete message by the time that `bytes` take at `RATE_MIN`, to at most
+    /// `assembly_timeout` from now.
     fn expect_more(&mut self, bytes: usize, patience: Duration) {
         #[expect(clippy::cast_precision_loss, reason = "a read has some kilobytes")]
         let earned = Duration::from_secs_f64(bytes as f64 / RATE_MIN);
@@ -252,12 +255,12 @@ impl Parser {
         }
     }
 
-    /// Ready when the rest of a message should have come.
+    /// Ready when the deadline of the incomplete message has passed.
     fn poll_overdue(&mut self, cx: &mut Context<'_>) -> Poll<()> {
         self.deadline.as_mut().map_or(Poll::Pending, |deadline| deadline.as_mut().poll(cx))
     }
 
-    /// The next message, control frames among them; none when the stream has no more bytes now.
+    /// Returns the next message or control frame, or `None` when the available bytes are used up.
     fn next(&mut self, stream: &mut (impl Read + Write)) -> Result<Option<tungstenite::Message>, tungstenite::Error> {
         match self.context.read(stream) {
             Ok(message) => Ok(Some(message)),
@@ -271,7 +274,7 @@ fn message_of(message: tungstenite::Message) -> Option<Message> {
     match message {
         tungstenite::Message::Text(text) => ByteString::try_from(Bytes::from(text)).ok().map(Message::Text),
         tungstenite::Message::Binary(data) => Some(Message::Binary(data)),
-        // Answered by tungstenite itself, or the end that the next poll reports.
+        // tungstenite replies to control frames itself, and the next read reports a close.
         tungstenite::Message::Ping(_)
         | tungstenite::Message::Pong(_)
         | tungstenite::Message::Close(_)
@@ -279,7 +282,7 @@ fn message_of(message: tungstenite::Message) -> Option<Message> {
     }
 }
 
-/// Whether a WebSocket ended as it should, and the code (RFC 6455, 7.4.1) a client that broke the rules is told.
+/// Maps an error to whether the close was clean, and to the close code (RFC 6455, 7.4.1) for a protocol violation.
 fn end_of(error: &tungstenite::Error) -> (bool, Option<u16>) {
     match error {
         tungstenite::Error::ConnectionClosed | tungstenite::Error::AlreadyClosed => (true, None),
@@ -299,7 +302,7 @@ fn end_of(error: &tungstenite::Error) -> (bool, Option<u16>) {
     }
 }
 
-/// The socket as tungstenite sees it: reads take what was read already, writes go to the wire.
+/// The stream given to tungstenite. Reads return bytes already received, and writes go to the connection's writer.
 struct Stream<'a> {
     bytes: &'a [u8],
     shard: &'a Shard,
@@ -330,7 +333,7 @@ mod tests {
 
     use super::*;
 
-    /// Bytes that were read; answers go nowhere.
+    /// A stream that returns the given bytes and discards writes.
     struct Given<'a>(&'a [u8]);
 
     impl Read for Given<'_> {
@@ -349,7 +352,7 @@ mod tests {
         }
     }
 
-    /// Reads as `Inbound` does: with a parser only while something is incomplete.
+    /// Parses like `Inbound`, which keeps a parser only while a message is incomplete.
     fn read(kept: &mut Option<Parser>, bytes: &[u8]) -> Vec<tungstenite::Message> {
         let mut parser = kept.take().unwrap_or_else(|| Parser::new(bytes.len()));
         parser.frames.pass(bytes);
@@ -372,10 +375,10 @@ mod tests {
         for cut in cuts {
             let mut kept = None;
             let mut messages = read(&mut kept, &bytes[..cut]);
-            assert_eq!(kept.is_none(), borders.contains(&cut), "cut at {cut}");
+            assert_eq!(kept.is_none(), borders.contains(&cut), "split at {cut}");
             messages.extend(read(&mut kept, &bytes[cut..]));
-            assert!(kept.is_none(), "cut at {cut}");
-            assert!(messages.iter().map(tungstenite::Message::len).eq(payloads), "cut at {cut}");
+            assert!(kept.is_none(), "split at {cut}");
+            assert!(messages.iter().map(tungstenite::Message::len).eq(payloads), "split at {cut}");
         }
     }
 
@@ -391,7 +394,7 @@ mod tests {
         assert_eq!(messages, expected);
     }
 
-    /// Thousands of clients are idle: each field here is paid for by all of them. `cargo xtask idle` measures the whole.
+    /// Every idle client pays for each field of these types. `cargo xtask idle` measures the total memory per client.
     #[test]
     fn what_is_kept_of_an_idle_client_is_small() {
         fn size_of_future<A, B, C, F: Future>(_: impl Fn(A, B, C) -> F) -> usize {

@@ -1,14 +1,14 @@
-//! Pages of what several nodes tell: paging through them meets everybody once, in order.
+//! Tests of merged listings: paging across several nodes returns every socket once, in order.
 
 use mesh::wire::sockets::Told;
 use proptest::prelude::*;
 
 use super::*;
 
-/// What is told at once here.
+/// The page size limit in these tests.
 const BYTES_MAX: usize = 1_000;
 
-/// What one node with these sockets tells after `after`.
+/// The page after `after` that a node with these sockets returns.
 fn tell(ids: &[u32], after: &str, limit: usize, body: usize) -> Done {
     let told = |id: &u32| Told { id: format!("{id:05}").into(), body: "x".repeat(body).into() };
     let sockets: Vec<Told> = ids.iter().map(told).filter(|told| *told.id > *after).collect();
@@ -37,7 +37,7 @@ proptest! {
             if !page.more {
                 break;
             }
-            after = page.sockets.last().expect("a page that is not the last has somebody").id.to_string();
+            after = page.sockets.last().expect("only the last page may be empty").id.to_string();
         }
         prop_assert_eq!(seen, all.iter().map(|id| format!("{id:05}")).collect::<Vec<_>>());
     }

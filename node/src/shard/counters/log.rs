@@ -28,7 +28,7 @@ const ROUTINE: [RejectReason; 8] = [
     RejectReason::Unhandled,
 ];
 
-/// What has been logged of one counter.
+/// The total and time of the last line logged for one counter.
 #[derive(Clone, Copy, Default)]
 struct Logged {
     total: u64,
@@ -46,7 +46,7 @@ impl Logged {
     }
 }
 
-/// Runs until it is dropped.
+/// Logs new refusals and drops until the future is dropped.
 pub(crate) async fn log_refusals(metrics: &Metrics) {
     let mut rejected = [Logged::default(); RejectReason::ALL.len()];
     let mut dropped = [Logged::default(); DropReason::ALL.len()];

@@ -1,6 +1,7 @@
-//! What the application is asked or told, as it reads it (`interface.md` 2).
+//! Builds the JSON object of a hook call or a webhook event.
 //!
-//! Invariant: arguments stay the text that the client sent; it has been checked, and is never parsed again.
+//! Invariant: event arguments are copied as the text that the client sent. That text is already validated and is not
+//! parsed again.
 
 use std::fmt::Write as _;
 
@@ -12,7 +13,7 @@ use crate::{
     util::envelope::{self, EventName},
 };
 
-/// One question or event: a JSON object that is being written.
+/// A hook call or webhook event whose JSON object is being built.
 #[derive(Clone, Debug)]
 pub(crate) struct Call<K> {
     pub(crate) kind: K,
@@ -20,20 +21,20 @@ pub(crate) struct Call<K> {
 }
 
 impl<K: Label> Call<K> {
-    /// Of this type, about something in a namespace.
+    /// Starts an object with its `type` and `namespace` fields.
     pub(crate) fn new(kind: K, namespace: &str) -> Self {
         let call = Call { kind, json: format!(r#"{{"type":"{}""#, kind.as_str()) };
         call.text("namespace", namespace)
     }
 
-    /// With a text.
+    /// Adds a string field.
     pub(crate) fn text(self, name: &str, text: &str) -> Self {
-        // A string always serialises.
+        // Serializing a string cannot fail.
         let json = serde_json::to_string(text).unwrap_or_default();
         self.json(name, &json)
     }
 
-    /// With a text, if there is one.
+    /// Adds a string field if `text` is present.
     pub(crate) fn maybe(self, name: &str, text: Option<&str>) -> Self {
         match text {
             Some(text) => self.text(name, text),
@@ -41,7 +42,7 @@ impl<K: Label> Call<K> {
         }
     }
 
-    /// With what is JSON already.
+    /// Adds a field whose value is already JSON.
     pub(crate) fn json(mut self, name: &str, json: &str) -> Self {
         // The spare bytes keep later fields from doubling the buffer of a large call.
         self.json.reserve(json.len() + 256);
@@ -50,7 +51,7 @@ impl<K: Label> Call<K> {
         self
     }
 
-    /// With a value that was kept, if there is one.
+    /// Adds a raw JSON field if `value` is present.
     pub(crate) fn value(self, name: &str, value: Option<&RawValue>) -> Self {
         match value {
             Some(value) => self.json(name, value.get()),
@@ -58,24 +59,24 @@ impl<K: Label> Call<K> {
         }
     }
 
-    /// With the name and the arguments of an event. A numeric name stays a number.
+    /// Adds the name and the arguments of an event. A numeric name stays a number.
     pub(crate) fn event(self, event: &Event<'_>) -> Self {
         let name = EventName::new(event.name(), event.has_numeric_name()).to_json();
         self.json("event", &name).json("args", &envelope::to_text(&event.args()))
     }
 
-    /// Bytes so far.
+    /// The current size in bytes.
     pub(crate) fn weight(&self) -> usize {
         self.json.len()
     }
 
-    /// Appends the whole object to `out`.
+    /// Appends the complete object to `out`.
     pub(crate) fn append_to(&self, out: &mut String) {
         out.push_str(&self.json);
         out.push('}');
     }
 
-    /// The whole object.
+    /// Closes the object and returns its text.
     pub(crate) fn finish(self) -> String {
         self.json + "}"
     }

@@ -1,7 +1,9 @@
-//! Who is meant: rooms and sockets of a namespace, without the members of others.
+//! Selects recipients: rooms and sockets of a namespace, minus the members of excluded rooms.
 //!
-//! Invariants: the id of a socket is a room which that socket alone is in; no room at all is everybody in the namespace; the
-//! order of rooms is the order in which they were named.
+//! Invariants:
+//! - A socket id acts as a room that contains only that socket.
+//! - An audience without rooms is the whole namespace.
+//! - Rooms keep the order in which they were added.
 
 use bytestring::ByteString;
 use mesh::wire::sockets;
@@ -10,9 +12,10 @@ use smallvec::SmallVec;
 use super::SayError;
 use crate::util::names::Names;
 
-/// Names that one audience may exclude. The mesh carries 255, including the sender and a digest (`gateway::overlap`).
+/// Maximum names that one audience may exclude. A mesh message carries 255, including the sender and an `Overlap`
+/// digest.
 const EXCEPT_MAX: usize = 250;
-/// Bytes of all copies of one publish to several rooms. Each room gets its own copy, all at once.
+/// Maximum total bytes of one publish to several rooms. Each room gets its own copy, all at once.
 const COPIES_BYTES_MAX: usize = 64 * 1024 * 1024;
 
 /// The recipients of a broadcast or of a bulk operation.
@@ -24,15 +27,15 @@ pub(crate) struct Audience {
 }
 
 impl Audience {
-    /// Rooms that one audience may name.
+    /// Maximum rooms that one audience may name.
     const ROOMS_MAX: usize = 2_048;
 
-    /// Rooms that one publish with `bytes` of arguments may name; at least one.
+    /// Maximum rooms for one publish with `bytes` of arguments; at least one.
     pub(crate) fn rooms_max(bytes: usize) -> usize {
         (COPIES_BYTES_MAX / bytes.max(1)).clamp(1, Audience::ROOMS_MAX)
     }
 
-    /// Everybody in a namespace.
+    /// Selects all sockets of a namespace.
     pub(crate) fn new(namespace: ByteString) -> Audience {
         Audience { namespace, rooms: SmallVec::new(), except: Vec::new() }
     }
@@ -42,7 +45,7 @@ impl Audience {
         Audience { rooms: smallvec::smallvec![room], ..Audience::new(namespace) }
     }
 
-    /// Whether these can be the names of rooms, and are not too many.
+    /// Checks that all room names are valid, and that there are not too many.
     pub(crate) fn check(&self, names: &Names) -> Result<(), SayError> {
         if self.rooms.len() > Audience::ROOMS_MAX || self.except.len() > EXCEPT_MAX {
             return Err(SayError::TooManyRooms);
@@ -51,7 +54,7 @@ impl Audience {
         if all.any(|room| names.room(room).is_err()) { Err(SayError::Name) } else { Ok(()) }
     }
 
-    /// As nodes say it to each other.
+    /// Converts the audience to its mesh encoding.
     pub(crate) fn to_wire(&self) -> sockets::Audience<'_> {
         sockets::Audience {
             namespace: self.namespace.as_bytes(),
@@ -60,7 +63,7 @@ impl Audience {
         }
     }
 
-    /// What another node said; `None` if a name is no text.
+    /// Converts a peer's audience. Returns `None` if a name is not UTF-8.
     pub(crate) fn from_wire(audience: &sockets::Audience<'_>) -> Option<Audience> {
         Some(Audience {
             namespace: text(audience.namespace)?,
@@ -70,7 +73,7 @@ impl Audience {
     }
 }
 
-/// A name that came as bytes.
+/// Copies a name from a mesh message. Returns `None` if it is not UTF-8.
 pub(crate) fn text(bytes: &[u8]) -> Option<ByteString> {
     std::str::from_utf8(bytes).ok().map(ByteString::from)
 }

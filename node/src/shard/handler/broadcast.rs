@@ -1,7 +1,9 @@
-//! Reaching many: the rooms it goes to, who is left out, and what is kept of it; and what else is done with the sockets there.
+//! The builder for operations on many sockets: publishing, collecting acks, reading a room, and bulk commands.
 //!
-//! Invariants: what is published is encoded once, whatever the number of rooms and members; a socket that is in several of
-//! the rooms receives it once, since each room leaves out the members of those before it, where they are.
+//! Invariants:
+//! - A published event is encoded once, regardless of the number of rooms and members.
+//! - A socket in several of the rooms receives the event once, because each room's copy excludes the members of the
+//!   rooms before it.
 
 use std::{cell::RefCell, rc::Rc, time::Duration};
 
@@ -30,18 +32,18 @@ use crate::{
     util::envelope,
 };
 
-/// Longest idempotency key in bytes (`interface.md` 1.1).
+/// Maximum length of an idempotency key in bytes.
 pub(crate) const ID_BYTES_MAX: usize = 64;
 
-/// Somebody to reach, put together word by word; nothing happens before the last one, such as [`Broadcast::publish`].
+/// A builder that selects sockets. Nothing happens until a final method such as [`Broadcast::publish`] is called.
 ///
-/// Without a room it is everybody in the namespace. A room may be the id of a socket, or what an old client calls its own
-/// (`docs/how-to/old-clients.md`): then it is that socket alone.
+/// Without a room it selects the whole namespace. A room may be a socket id, or the id that an Engine.IO 3 client uses
+/// for its socket; it then selects only that socket.
 #[must_use]
 pub struct Broadcast<'s, 'g> {
     socket: &'s mut Socket<'g>,
     audience: Audience,
-    /// The socket that speaks, unless it is to hear itself.
+    /// The sender's socket id, which is excluded unless `echo` was called.
     own: Option<ByteString>,
     volatile: bool,
     id: ByteString,
@@ -57,7 +59,7 @@ impl<'s, 'g> Broadcast<'s, 'g> {
         Broadcast { socket, audience, own, volatile: false, id: ByteString::new(), numeric_event: false }
     }
 
-    /// With what is known of it beforehand.
+    /// Sets the volatile flag and the idempotency key together.
     pub(super) fn with(self, volatile: bool, id: ByteString) -> Self {
         Broadcast { volatile, id, ..self }
     }
@@ -67,47 +69,49 @@ impl<'s, 'g> Broadcast<'s, 'g> {
         Broadcast { numeric_event, ..self }
     }
 
-    /// This room too. A socket that is in several of them is reached once, unless it moves from one to another in
-    /// that very moment: rooms are ordered one by one.
+    /// Adds a room. A socket in several of the rooms is reached once, unless it moves between them at that moment,
+    /// because each room is ordered separately.
     pub fn to(mut self, room: &str) -> Self {
         self.audience.rooms.push(self.socket.room_named(room));
         self
     }
 
-    /// But not the members of this room, or not the socket whose id this is.
+    /// Excludes the members of this room, or the socket with this id.
     pub fn except(mut self, room: &str) -> Self {
         self.audience.except.push(self.socket.room_named(room));
         self
     }
 
-    /// The socket that speaks hears it too.
+    /// Includes the sending socket among the recipients.
     pub fn echo(mut self) -> Self {
         self.own = None;
         self
     }
 
-    /// It is kept in no history, and has no order against others.
+    /// Makes the event volatile: it is not stored in history, and is not ordered relative to other events.
     pub fn volatile(mut self) -> Self {
         self.volatile = true;
         self
     }
 
-    /// A repeat with the same id within two minutes has no effect, and gets the first one's answer.
+    /// Sets an idempotency key. A repeat with the same key within two minutes has no effect, and gets the first
+    /// outcome.
     pub fn id(mut self, id: &str) -> Self {
         self.id = owned(id);
         self
     }
 
-    /// Publishes an event. The outcome for several rooms is that all of them took it, or the first refusal.
+    /// Publishes an event. With several rooms, the outcome is success if all accepted it, and otherwise the first
+    /// refusal.
     ///
     /// # Errors
-    /// See [`SayError`]. Nothing was published.
+    /// See [`EmitError`]. Nothing was published.
     pub fn publish(self, event: &str, args: &Args) -> Result<Asked<'s, Published>, SayError> {
         self.check_args(args)?;
         self.publish_read(event, args)
     }
 
-    /// As `publish`, with arguments that a client's packet held: those have been checked.
+    /// As `publish`, for arguments from a client's packet, which are already validated.
     pub(crate) fn publish_read(mut self, event: &str, args: &Args) -> Result<Asked<'s, Published>, SayError> {
         self.check(event)?;
         let parts = self.publish_parts(event, args)?;
@@ -118,10 +122,10 @@ impl<'s, 'g> Broadcast<'s, 'g> {
         Ok(Asked::new(self.socket.gateway, question))
     }
 
-    /// As `publish`, and `then` is told what became of it in each room, in the order in which they were named.
+    /// As `publish`, but calls `then` with one outcome per room, in the order in which the rooms were added.
     ///
     /// # Errors
-    /// See [`SayError`]. Nothing was published, and `then` is not called.
+    /// See [`EmitError`]. Nothing was published, and `then` is not called.
     pub fn publish_each(
         mut self,
         event: &str,
@@ -131,13 +135,13 @@ impl<'s, 'g> Broadcast<'s, 'g> {
         self.check_args(args)?;
         self.check(event)?;
         let parts = self.publish_parts(event, args)?;
-        let missing = Refused::new(Code::Internal, "nothing is known about the effect");
+        let missing = Refused::new(Code::Internal, "internal error; the operation may or may not have taken effect");
         let told = Rc::new(RefCell::new((vec![Err(missing); parts.len()], Some(then))));
         for (at, part) in parts.into_iter().enumerate() {
             let told = told.clone();
             Asked::<Published>::new(self.socket.gateway, part).then(move |socket, outcome| {
                 told.borrow_mut().0[at] = outcome;
-                // Whoever holds the last part is the last to be told.
+                // Only the callback of the last part to complete gets the sole reference.
                 let all = Rc::into_inner(told).map(RefCell::into_inner);
                 if let Some((outcomes, Some(then))) = all {
                     then(socket, outcomes);
@@ -147,12 +151,14 @@ impl<'s, 'g> Broadcast<'s, 'g> {
         Ok(())
     }
 
-    /// Asks every client for an answer, on all nodes. `then` is called once, when all have answered or been given up, at most
-    /// a quarter of a second after the timeout: with what came, how many were silent, and which nodes were not heard to the
-    /// end. A question has no order against what is published.
+    /// Sends an event to the selected clients on all nodes, and collects their acks. The event is not ordered relative
+    /// to published ones.
+    ///
+    /// `then` is called once, when all clients have replied or timed out, at most 250 ms after `timeout`. It gets the
+    /// acks, the number of clients that did not reply, and the nodes whose reports are incomplete.
     ///
     /// # Errors
-    /// See [`SayError`]. Nobody was asked, and `then` is not called.
+    /// See [`EmitError`]. Nothing was sent, and `then` is not called.
     pub fn ask(
         self,
         event: &str,
@@ -187,10 +193,10 @@ impl<'s, 'g> Broadcast<'s, 'g> {
         Ok(())
     }
 
-    /// Reads what the one room that was named holds of its past.
+    /// Reads a page of the selected room's history. Exactly one room must be selected.
     ///
     /// # Errors
-    /// See [`SayError`]. Nothing was asked.
+    /// See [`EmitError`]. No request was made.
     pub fn history(self, page: Page<'_>) -> Result<Asked<'s, History>, SayError> {
         let room = self.one_room()?;
         let since = page.since.map(|(offset, epoch)| (offset, envelope::lineage(epoch)));
@@ -199,17 +205,17 @@ impl<'s, 'g> Broadcast<'s, 'g> {
         Ok(Asked::new(self.socket.gateway, question))
     }
 
-    /// Tells who is present in the one room that was named.
+    /// Lists the present members of the selected room. Exactly one room must be selected.
     ///
     /// # Errors
-    /// See [`SayError`]. Nothing was asked.
+    /// See [`EmitError`]. No request was made.
     pub fn presence(self) -> Result<Asked<'s, Present>, SayError> {
         let room = self.one_room()?;
         let question = self.socket.gateway.reader().presence(&self.socket.who, &room);
         Ok(Asked::new(self.socket.gateway, question))
     }
 
-    /// See `Speech::listen`.
+    /// Creates a listener for the selected room, or for the whole namespace if there is none, and passes it to `then`.
     pub(super) fn listen(self, then: impl FnOnce(Result<Listener, Refused>) + 'static) -> Result<(), SayError> {
         let everyone = self.audience.rooms.is_empty();
         let room = if everyone { RoomKey::new(&self.audience.namespace, EVERYONE) } else { self.one_room()? };
@@ -233,53 +239,53 @@ impl<'s, 'g> Broadcast<'s, 'g> {
         }
     }
 
-    /// Tells which sockets there are, on all nodes: those that [`Broadcast::publish`] would reach now. A node that has not
-    /// answered after `patience` is named in the outcome, as with every verb below.
+    /// Lists the sockets on all nodes that [`Broadcast::publish`] would reach now. As with the other bulk operations, a
+    /// node that has not replied within `timeout` is named in the outcome.
     ///
     /// # Errors
-    /// See [`SayError`]. Nobody was asked.
+    /// See [`EmitError`]. No request was made.
     pub fn fetch_sockets(self, page: Listing<'_>, patience: Duration) -> Result<Asked<'s, Sockets>, SayError> {
         let deed = Deed::List { after: owned(page.after), limit: page.limit.clamp(1, PAGE_MAX) };
         self.order(deed, patience)
     }
 
-    /// Tells how many sockets there are, on all nodes.
+    /// Counts the selected sockets on all nodes.
     ///
     /// # Errors
-    /// See [`SayError`]. Nobody was asked.
+    /// See [`EmitError`]. No request was made.
     pub fn count_sockets(self, patience: Duration) -> Result<Asked<'s, Reached>, SayError> {
         self.order(Deed::List { after: ByteString::new(), limit: 0 }, patience)
     }
 
-    /// See `Speech::fetch_rooms`.
+    /// Lists the rooms of the selected sockets, with their member counts.
     pub(super) fn fetch_rooms(self, page: Listing<'_>, patience: Duration) -> Result<Asked<'s, RoomList>, SayError> {
         let deed = Deed::Rooms { after: owned(page.after), limit: page.limit.clamp(1, PAGE_MAX) };
         self.order(deed, patience)
     }
 
-    /// Takes them all into these rooms. The outcome comes when they have joined.
+    /// Joins the selected sockets to these rooms. The outcome arrives when they have joined.
     ///
     /// # Errors
-    /// See [`SayError`]. Nothing was changed.
+    /// See [`EmitError`]. Nothing was changed.
     pub fn sockets_join(self, rooms: &[&str], patience: Duration) -> Result<Asked<'s, Reached>, SayError> {
         let rooms = self.rooms_to_move(rooms)?;
         self.order(Deed::Join(rooms), patience)
     }
 
-    /// Takes them all out of these rooms, when they have heard what was acknowledged to anybody before.
+    /// Removes the selected sockets from these rooms, after they have received all previously acknowledged messages.
     ///
     /// # Errors
-    /// See [`SayError`]. Nothing was changed.
+    /// See [`EmitError`]. Nothing was changed.
     pub fn sockets_leave(self, rooms: &[&str], patience: Duration) -> Result<Asked<'s, Reached>, SayError> {
         let rooms = self.rooms_to_move(rooms)?;
         self.order(Deed::Leave(rooms), patience)
     }
 
-    /// Sends them all out of the namespace, as [`Socket::disconnect`], or with `close` closes their connections, as
-    /// [`Socket::close`]; but not before they have heard what was acknowledged to anybody until then.
+    /// Disconnects the selected sockets like [`Socket::disconnect`], or with `close` closes their connections like
+    /// [`Socket::close`]. They first receive all previously acknowledged messages.
     ///
     /// # Errors
-    /// See [`SayError`]. Nothing was changed.
+    /// See [`EmitError`]. Nothing was changed.
     pub fn disconnect_sockets(self, close: bool, patience: Duration) -> Result<Asked<'s, Reached>, SayError> {
         self.order(Deed::Disconnect(if close { Leaving::Connection } else { Leaving::Namespace }), patience)
     }
@@ -307,7 +313,7 @@ impl<'s, 'g> Broadcast<'s, 'g> {
         Ok(moved.rooms.into_vec())
     }
 
-    /// Publishes to each of the rooms, or to everybody; the questions, in the order of the rooms.
+    /// Publishes to each room, or to the whole namespace. Returns the request tokens in room order.
     fn publish_parts(&mut self, event: &str, args: &Args) -> Result<SmallVec<[u64; 1]>, SayError> {
         if self.audience.rooms.len() > Audience::rooms_max(args.weight()) {
             return Err(SayError::TooManyRooms);
@@ -321,7 +327,8 @@ impl<'s, 'g> Broadcast<'s, 'g> {
         })
     }
 
-    /// Each room leaves out those before it; a socket is reached by itself if it is in none of them.
+    /// Publishes one copy per room, each excluding the rooms before it. A socket id gets its own copy only if that
+    /// socket is in none of the rooms.
     fn publish_to_many(&mut self, all: &[ByteString], payload: &Bytes) -> SmallVec<[u64; 1]> {
         let is_socket: Vec<bool> = all.iter().map(|room| self.socket.is_socket_id(room)).collect();
         let rooms = all.iter().zip(&is_socket).filter(|(_, is_socket)| !**is_socket);
@@ -359,7 +366,7 @@ impl<'s, 'g> Broadcast<'s, 'g> {
             || self.socket.gateway.env().settings.policy.class(&self.audience.namespace) == Class::Ephemeral
     }
 
-    /// Whether the stock client can read these arguments, and a node carry them.
+    /// Checks that the stock client can parse these arguments, and that they are within the size limits.
     fn check_args(&self, args: &Args) -> Result<(), SayError> {
         check(args)?;
         self.socket.gateway.env().check_size(args)

@@ -1,25 +1,27 @@
-//! Answers of a program that take time.
+//! Asynchronous handler results.
 //!
-//! Invariants: whoever is answered later waits, and so does what it says meanwhile; the others go on; an answer is said once,
-//! on the thread of its socket, and the socket may be gone by then.
+//! Invariants:
+//! - While a result is pending, later events of that socket wait. Other sockets continue.
+//! - The callback runs once, on the socket's thread. The socket may have disconnected by then.
 
 use std::{fmt, pin::Pin};
 
 use super::Socket;
 
-/// What is said when somebody else has answered.
+/// The callback that produces the handler's result once the future has completed.
 pub(crate) type Word<T> = Box<dyn FnOnce(&mut Socket<'_>) -> T>;
 
-/// An answer that comes when a future has ended.
+/// A handler result that is produced when a future completes.
 ///
-/// The future runs on the thread of the shard, inside its tokio runtime: it may await anything and must not block. What
-/// another thread works out is awaited through a channel; if that thread forgets to answer, the channel says so, and `then` can
-/// refuse. A future that never ends leaves its client waiting: give it a timeout.
+/// The future runs on the shard's thread, inside its tokio runtime. It may await anything, but must not block. To use
+/// another thread, await a channel: if that thread drops the sender, `then` gets an error and can refuse. A future that
+/// never completes leaves the client waiting, so give it a timeout.
 #[must_use]
 pub struct Later<T>(Pin<Box<dyn Future<Output = Word<T>>>>);
 
 impl<T: 'static> Later<T> {
-    /// What `then` makes of the outcome of `asked`. The socket may be gone when it is called ([`Socket::is_connected`]).
+    /// Awaits `future`, then calls `then` with its output to produce the result. The socket may have disconnected by
+    /// then ([`Socket::is_connected`]).
     pub fn new<O: 'static>(
         asked: impl Future<Output = O> + 'static,
         then: impl FnOnce(&mut Socket<'_>, O) -> T + 'static,
@@ -31,7 +33,7 @@ impl<T: 'static> Later<T> {
         }))
     }
 
-    /// Something else made of this answer.
+    /// Transforms the result with `then` once it is available.
     pub fn map<U: 'static>(self, then: impl FnOnce(&mut Socket<'_>, T) -> U + 'static) -> Later<U> {
         Later::new(self.0, |socket, word| {
             let answer = word(socket);

@@ -1,9 +1,11 @@
-//! Speaking without a socket, from any thread: to rooms, sockets and namespaces, on all nodes.
+//! Broadcasts without a socket, from any thread, to rooms, sockets and namespaces on all nodes.
 //!
-//! A [`Speech`] becomes a [`Broadcast`] on the shard that its first room belongs to, spoken by nobody.
+//! An [`Emitter`] becomes a [`Broadcast`] on the shard of its first room's slot.
 //!
-//! Invariants: what one thread says to one room is published in the order in which it was said; nobody in particular speaks,
-//! so nobody is left out; what a node has not answered of this is bounded, as it is for each connection.
+//! Invariants:
+//! - One thread's events to one room are published in the order of its calls.
+//! - There is no sending socket, so none is excluded.
+//! - Pending requests are bounded, as they are for a connection.
 
 use std::{cell::Cell, rc::Rc, time::Duration};
 
@@ -19,10 +21,11 @@ use crate::shard::{
     gateway::{EVERYONE, Progress, Speaker},
 };
 
-/// Something to say or do, put together word by word; nothing happens before the last one, such as [`Speech::publish`].
+/// A builder for broadcasts and bulk operations without a socket. Nothing happens until a final method such as
+/// [`Emitter::publish`] is called.
 ///
-/// Without a room it is meant for everybody in the namespace. A room may be the id of a socket, here or on another node:
-/// then it is that socket alone.
+/// Without a room it selects the whole namespace. A room may be the id of a socket on any node; it then selects only
+/// that socket.
 #[derive(Clone, Debug)]
 #[must_use]
 pub struct Speech {
@@ -47,12 +50,12 @@ impl Speech {
         }
     }
 
-    /// It came over a bridge, and does not go out over it again.
+    /// Marks the broadcast as received from the Redis bridge, so that it is not forwarded back.
     pub(crate) fn bridged(self) -> Self {
         Speech { speaker: Speaker::Bridge, ..self }
     }
 
-    /// Somebody who calls the HTTP API says it.
+    /// Marks the broadcast as requested through the HTTP API.
     pub(crate) fn over_api(self) -> Self {
         Speech { speaker: Speaker::Api, ..self }
     }
@@ -62,25 +65,26 @@ impl Speech {
         Speech { numeric_event, ..self }
     }
 
-    /// This room too, as [`Broadcast::to`].
+    /// Adds a room, as [`Broadcast::to`].
     pub fn to(mut self, room: &str) -> Self {
         self.audience.rooms.push(owned(room));
         self
     }
 
-    /// But not the members of this room, or not the socket whose id this is.
+    /// Excludes the members of this room, or the socket with this id.
     pub fn except(mut self, room: &str) -> Self {
         self.audience.except.push(owned(room));
         self
     }
 
-    /// It is kept in no history, and has no order against others.
+    /// Makes the event volatile: it is not stored in history, and is not ordered relative to other events.
     pub fn volatile(mut self) -> Self {
         self.volatile = true;
         self
     }
 
-    /// A repeat with the same id within two minutes has no effect, and gets the first one's answer.
+    /// Sets an idempotency key. A repeat with the same key within two minutes has no effect, and gets the first
+    /// outcome.
     pub fn id(mut self, id: &str) -> Self {
         self.id = owned(id);
         self
@@ -95,8 +99,7 @@ impl Speech {
         })
     }
 
-    /// As `publish`, and tells what became of it in each room, in the order in which they were named: whoever has to know of
-    /// several rooms which of them took it.
+    /// As `publish`, but returns one outcome per room, in the order in which the rooms were added.
     pub fn publish_each(self, event: &str, args: &Args) -> Reply<Vec<Result<Published, Refused>>> {
         let (event, args) = (event.to_owned(), args.clone());
         self.speak(move |broadcast, tell| {
@@ -109,7 +112,7 @@ impl Speech {
         })
     }
 
-    /// Reads what a room holds of its past, as [`Broadcast::history`].
+    /// Reads a page of a room's history, as [`Broadcast::history`].
     pub fn history(self, page: Page<'_>) -> Reply<History> {
         let Page { limit, since, reverse } = page;
         let since = since.map(|(offset, epoch)| (offset, epoch.to_owned()));
@@ -122,7 +125,7 @@ impl Speech {
         })
     }
 
-    /// Tells who is present in a room, as [`Broadcast::presence`].
+    /// Lists a room's present members, as [`Broadcast::presence`].
     pub fn presence(self) -> Reply<Present> {
         self.speak(move |broadcast, tell| match broadcast.presence() {
             Ok(asked) => asked.then(|_, outcome| tell.tell(outcome)),
@@ -130,8 +133,8 @@ impl Speech {
         })
     }
 
-    /// Listens to a room without being in it, or without a room to what is said to everybody in the namespace. Nobody sees a
-    /// member.
+    /// Subscribes to a room's events or, without a room, to broadcasts to the whole namespace. The listener is not
+    /// visible as a member.
     pub fn listen(self) -> Reply<Listener> {
         self.speak(move |broadcast, tell| {
             let tell = Rc::new(Cell::new(Some(tell)));
@@ -142,11 +145,11 @@ impl Speech {
         })
     }
 
-    /// Asks every client for an answer, as [`Broadcast::ask`].
+    /// Sends an event to the selected clients and collects their acks, as [`Broadcast::ask`].
     pub fn ask(self, event: &str, args: &Args, timeout: Duration) -> Reply<Answers> {
         let (event, args) = (event.to_owned(), args.clone());
         self.speak(move |broadcast, tell| {
-            // It goes to one of the two, and the other one is never called.
+            // Either the callback or the error branch uses the sender, never both.
             let tell = Rc::new(Cell::new(Some(tell)));
             let answered = tell.clone();
             let asked = broadcast.ask(&event, &args, timeout, move |_, answers| told(&answered, Ok(answers)));
@@ -171,7 +174,7 @@ impl Speech {
         })
     }
 
-    /// Tells which sockets there are, as [`Broadcast::fetch_sockets`].
+    /// Lists the selected sockets, as [`Broadcast::fetch_sockets`].
     pub fn fetch_sockets(self, page: Listing<'_>, patience: Duration) -> Reply<Sockets> {
         let (limit, after) = (page.limit, page.after.to_owned());
         self.speak(move |broadcast, tell| match broadcast.fetch_sockets(Listing { limit, after: &after }, patience) {
@@ -180,12 +183,13 @@ impl Speech {
         })
     }
 
-    /// Tells how many sockets there are, as [`Broadcast::count_sockets`].
+    /// Counts the selected sockets, as [`Broadcast::count_sockets`].
     pub fn count_sockets(self, patience: Duration) -> Reply<Reached> {
         self.reach(move |broadcast| broadcast.count_sockets(patience))
     }
 
-    /// Tells which rooms they are in, and how many of them are in each. Rooms without members are in no list.
+    /// Lists the rooms of the selected sockets, each with the number of those sockets in it. Empty rooms are never
+    /// listed.
     pub fn fetch_rooms(self, page: Listing<'_>, patience: Duration) -> Reply<RoomList> {
         let (limit, after) = (page.limit, page.after.to_owned());
         self.speak(move |broadcast, tell| match broadcast.fetch_rooms(Listing { limit, after: &after }, patience) {
@@ -194,19 +198,19 @@ impl Speech {
         })
     }
 
-    /// Takes them all into these rooms, as [`Broadcast::sockets_join`].
+    /// Joins the selected sockets to these rooms, as [`Broadcast::sockets_join`].
     pub fn sockets_join(self, rooms: &[&str], patience: Duration) -> Reply<Reached> {
         let rooms: Vec<ByteString> = rooms.iter().map(|room| owned(room)).collect();
         self.reach(move |broadcast| broadcast.sockets_join(&names(&rooms), patience))
     }
 
-    /// Takes them all out of these rooms, as [`Broadcast::sockets_leave`].
+    /// Removes the selected sockets from these rooms, as [`Broadcast::sockets_leave`].
     pub fn sockets_leave(self, rooms: &[&str], patience: Duration) -> Reply<Reached> {
         let rooms: Vec<ByteString> = rooms.iter().map(|room| owned(room)).collect();
         self.reach(move |broadcast| broadcast.sockets_leave(&names(&rooms), patience))
     }
 
-    /// Sends them all away, as [`Broadcast::disconnect_sockets`].
+    /// Disconnects the selected sockets, as [`Broadcast::disconnect_sockets`].
     pub fn disconnect_sockets(self, close: bool, patience: Duration) -> Reply<Reached> {
         self.reach(move |broadcast| broadcast.disconnect_sockets(close, patience))
     }
@@ -230,7 +234,8 @@ impl Speech {
         RoomKey::new(&self.audience.namespace, self.audience.rooms.first().map_or(EVERYONE, |room| room)).slot()
     }
 
-    /// Says it where its first room belongs.
+    /// Runs `operation` on the shard of the first room's slot, or fails with `overloaded` if that shard's mailbox is
+    /// full.
     fn speak<T: Send + 'static>(
         self,
         say: impl for<'s, 'g> FnOnce(Broadcast<'s, 'g>, Tell<T>) + Send + 'static,
@@ -239,7 +244,7 @@ impl Speech {
         let slot = self.first_slot();
         let Speech { node, audience, volatile, id, speaker, numeric_event } = self;
         if !node.has_room(slot) {
-            let refused = Refused::new(Code::Overloaded, "too much waits for the thread of this room");
+            let refused = Refused::new(Code::Overloaded, "the thread of this room is overloaded");
             tell.tell(Err(Refused { retry_ms: Some(1_000), ..refused }));
             return reply;
         }

@@ -11,45 +11,45 @@ impl From<SayError> for Refused {
     }
 }
 
-/// Why something could not be said or done. It is the program's mistake: nothing happened, and the socket goes on.
+/// Why a handler's emit or request was rejected. Nothing happened, and the socket is not affected.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum SayError {
-    /// The text is not a JSON array.
+    /// The arguments are not a JSON array.
     #[error(transparent)]
     Args(#[from] ArgsError),
-    /// The stock client takes ten in one packet.
-    #[error("more attachments than a client takes in one packet")]
+    /// There are more than ten attachments, the stock client's limit per packet.
+    #[error("more attachments than a client accepts in one packet")]
     TooManyAttachments,
-    /// The name means something to the client library itself.
+    /// The event name is reserved by the client library.
     #[error("the event's name is reserved")]
     ReservedName,
-    /// Names of rooms and events have at least one byte, no control characters, and at most `limits.name_bytes`.
+    /// A room or event name is empty, has control characters, or exceeds `limits.name_bytes`.
     #[error("a name is empty, too long or has control characters")]
     Name,
-    /// An idempotency key has at most 64 bytes, and means nothing where nothing is kept: for one socket, a whole
-    /// namespace, or a volatile message.
-    #[error("the id is too long, or nothing would remember it")]
+    /// The idempotency key exceeds 64 bytes, or is set on a message that is not stored: one to a single socket, to a
+    /// whole namespace, or a volatile one.
+    #[error("the id is too long, or the message is not stored in history")]
     Id,
-    /// A message has at most `socketio.max_payload` bytes, whoever says it.
+    /// The message exceeds `socketio.max_payload`, which applies to every sender.
     #[error("larger than socketio.max_payload")]
     TooLarge,
-    /// Arrays and objects are nested at most `limits.json_depth` deep.
+    /// Arrays and objects are nested deeper than `limits.json_depth`.
     #[error("nested deeper than limits.json_depth")]
     TooDeep,
-    /// History and presence are those of one room.
-    #[error("one room has to be named")]
+    /// History and presence need exactly one room.
+    #[error("exactly one room must be named")]
     OneRoom,
     /// One broadcast names at most 2,048 rooms, and excludes at most 250. For a publish to several rooms, their number
     /// times the size of the arguments is at most 64 MiB.
     #[error("too many rooms in one broadcast: at most 2048, 250 exceptions, and 64 MiB for rooms times message size")]
     TooManyRooms,
-    /// The room of a socket's own id is that socket's alone.
-    #[error("nobody can join the room of a socket's id")]
+    /// The room is a socket id, which other sockets cannot join or leave.
+    #[error("a socket id cannot be used as a room to join or leave")]
     RoomOfASocket,
-    /// One connection leaves 256 questions unanswered.
-    #[error("the client has too much to answer")]
+    /// The connection already has 256 pending acks.
+    #[error("the client has too many pending acks")]
     TooManyAsks,
-    /// The socket is gone; only its rooms can still be reached.
+    /// The socket has disconnected. Its rooms can still be addressed.
     #[error("the socket is gone")]
     Gone,
 }

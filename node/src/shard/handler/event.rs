@@ -1,7 +1,8 @@
-//! What a client said, as a handler gets it, and the right to answer.
+//! A client's event as the handler receives it, and the ack for replying to it.
 //!
-//! Invariants: arguments stay the text that was received, with their attachments shared; an ack names its own socket, so it
-//! cannot answer another one, whoever spends it.
+//! Invariants:
+//! - Arguments remain the received JSON text, and attachments are shared rather than copied.
+//! - An ack names its own socket, so the reply reaches that socket even if it is sent through another.
 
 use std::{borrow::Cow, fmt, marker::PhantomData};
 
@@ -12,7 +13,7 @@ use protocol::socketio::Args;
 use serde::{Deserialize, de::DeserializeSeed};
 use serde_json::value::RawValue;
 
-/// An event, its name apart from its arguments.
+/// An event received from a client: its name and arguments.
 #[derive(Debug)]
 pub struct Event<'a> {
     name: Cow<'a, str>,
@@ -24,7 +25,7 @@ impl<'a> Event<'a> {
         Event { name, all }
     }
 
-    /// The name.
+    /// The event's name.
     pub fn name(&self) -> &str {
         &self.name
     }
@@ -35,15 +36,15 @@ impl<'a> Event<'a> {
         first.trim_ascii_start().starts_with(|c: char| c == '-' || c.is_ascii_digit())
     }
 
-    /// The arguments without the name: a JSON array, and the attachments its placeholders point to (not copied).
+    /// The arguments without the name: a JSON array, and the attachments that its placeholders refer to (not copied).
     pub fn args(&self) -> Args {
         envelope::without_name(self.all)
     }
 
-    /// The first argument, read as a value.
+    /// Deserializes the first argument.
     ///
     /// # Errors
-    /// There is none, or it is something else; the text is for the client.
+    /// The argument is missing or has another type. The error's text is suitable for the client.
     pub fn first<T: Deserialize<'a>>(&self) -> Result<T, ReadError> {
         self.first_with(PhantomData)
     }
@@ -54,14 +55,14 @@ impl<'a> Event<'a> {
         seed.deserialize(&mut serde_json::Deserializer::from_str(rest)).map_err(ReadError::Json)
     }
 
-    /// What its placeholders point to.
+    /// The binary attachments that the event's placeholders refer to.
     pub fn attachments(&self) -> &[Bytes] {
         &self.all.attachments
     }
 
-    /// An array that stands somewhere inside this event, as arguments of their own. Nothing is copied.
+    /// Returns an array nested inside this event as arguments of its own, without copying.
     ///
-    /// `None` if `array` is no array or stands elsewhere.
+    /// Returns `None` if `array` is not an array, or is not borrowed from this event.
     pub fn args_in(&self, array: &RawValue) -> Option<Args> {
         let (whole, part) = (self.all.json.as_bytes().as_ptr_range(), array.get().as_bytes().as_ptr_range());
         let inside = whole.start <= part.start && part.end <= whole.end;
@@ -69,13 +70,13 @@ impl<'a> Event<'a> {
             .then(|| Args { json: self.all.json.slice_ref(array.get()), attachments: self.all.attachments.clone() })
     }
 
-    /// A copy to keep until there is an answer; its text and attachments are shared.
+    /// Returns an owned copy for deferred handling. The text and attachments are shared.
     pub(crate) fn kept(&self) -> Kept {
         Kept { name: self.name.clone().into_owned(), all: self.all.clone() }
     }
 }
 
-/// An event that outlives the call it came with.
+/// An owned event, which can outlive the handler call that received it.
 #[derive(Debug)]
 pub(crate) struct Kept {
     name: String,
@@ -83,7 +84,7 @@ pub(crate) struct Kept {
 }
 
 impl Kept {
-    /// The event again.
+    /// Borrows the copy as an `Event`.
     pub(crate) fn shown(&self) -> Event<'_> {
         Event { name: Cow::Borrowed(&self.name), all: &self.all }
     }
@@ -94,7 +95,7 @@ impl Kept {
 pub enum ReadError {
     /// There is no argument.
     Missing,
-    /// It is not what was expected.
+    /// The argument does not have the expected type.
     Json(serde_json::Error),
 }
 
@@ -109,21 +110,21 @@ impl fmt::Display for ReadError {
 
 impl std::error::Error for ReadError {}
 
-/// What a client wants to publish, before it is.
+/// A publish that a client requested and that has not been authorized yet.
 #[derive(Clone, Copy, Debug)]
 pub struct Publish<'a> {
-    /// Where to; `None` is everybody in the namespace.
+    /// The target room, or `None` for the whole namespace.
     pub room: Option<&'a str>,
-    /// The event that members are to receive.
+    /// The name of the event that members would receive.
     pub event: &'a str,
-    /// Its arguments.
+    /// The event's arguments.
     pub args: &'a Args,
-    /// Nothing is kept of it, and it has no order.
+    /// Whether the event is volatile: not stored and not ordered.
     pub volatile: bool,
 }
 
-/// The right to answer one event, once, from any thread ([`Node::call`](super::Node::call)). Whoever drops it leaves its
-/// client waiting; once its socket is gone, the answer goes nowhere.
+/// The handle for acknowledging one event, once, from any thread ([`Node::call`](super::Node::call)). Dropping it
+/// leaves the client waiting. If the socket has disconnected, the reply is discarded.
 #[derive(Debug)]
 pub struct Ack {
     pub(crate) id: u64,
@@ -135,7 +136,7 @@ impl Ack {
         Ack { id, of }
     }
 
-    /// The id of the socket that waits for the answer.
+    /// The id of the socket that waits for the reply.
     pub fn socket(&self) -> &str {
         &self.of
     }

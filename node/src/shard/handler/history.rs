@@ -1,13 +1,13 @@
-//! What a program says of a room's past that a socket wants.
+//! The options for joining a room and for reading its history.
 //!
-//! Invariant: nothing is asked here; a value only says what to ask for.
+//! These values only describe a request; they do not send it.
 
 use mesh::slot::Want;
 
 use super::Refused;
 use crate::{shard::room::Manner, util::envelope};
 
-/// A room to join, and what of its past is wanted.
+/// A room to join, with options for history and presence.
 #[derive(Clone, Copy, Debug)]
 pub struct Join<'a> {
     pub(super) room: &'a str,
@@ -17,42 +17,43 @@ pub struct Join<'a> {
 }
 
 impl<'a> Join<'a> {
-    /// This room, and nothing of its past.
+    /// Joins this room without history.
     pub fn new(room: &'a str) -> Join<'a> {
         Join { room, want: Want::Nothing, replay: false, manner: Manner::default() }
     }
 
-    /// With its newest so many messages.
+    /// Also requests the room's newest `count` messages.
     #[must_use]
     pub fn last(self, count: u32) -> Join<'a> {
         Join { want: Want::Last(count), ..self }
     }
 
-    /// With everything after a position, as far as it is retained.
+    /// Also requests all retained messages after this position.
     #[must_use]
     pub fn since(self, offset: u64, epoch: &str) -> Join<'a> {
         Join { want: Want::Since { after: offset, lineage: envelope::lineage(epoch) }, ..self }
     }
 
-    /// It shows itself to those in the room who show themselves, and its client is told who comes and goes.
+    /// Lists the socket in the room's presence, and sends its client `room:joined` and `room:left` for other present
+    /// members.
     #[must_use]
     pub fn present(self) -> Join<'a> {
         Join { manner: Manner { present: true, ..self.manner }, ..self }
     }
 
-    /// Its client asked for it, and may be asked whether it still may when it comes back.
+    /// Marks the join as requested by the client, so that it is authorized again when the session is recovered.
     pub(crate) fn asked(self) -> Join<'a> {
         Join { manner: Manner { asked: true, ..self.manner }, ..self }
     }
 
-    /// Each event of the room comes right behind a notice, `room:position` with `{room, epoch, offset}`: where it stands. One
-    /// without a place in the room's order has no epoch and offset.
+    /// Precedes each event of the room with a `room:position` notice, `{room, epoch, offset}`. For an unordered event
+    /// the notice has no epoch and offset.
     #[must_use]
     pub fn positions(self) -> Join<'a> {
         Join { manner: Manner { positions: true, ..self.manner }, ..self }
     }
 
-    /// The past reaches the client as the events it was, in order, before anything new.
+    /// Sends the requested history to the client as ordinary events, in order, before any new event.
     #[must_use]
     pub fn replayed(self) -> Join<'a> {
         Join { replay: true, ..self }
@@ -65,23 +66,23 @@ impl<'a> From<&'a str> for Join<'a> {
     }
 }
 
-/// Part of a room's past.
+/// Selects a page of a room's history.
 #[derive(Clone, Copy, Debug)]
 pub struct Page<'a> {
-    /// At most so many messages.
+    /// The maximum number of messages.
     pub limit: u32,
-    /// An offset and its epoch, to read on from: what is newer, or older in reverse.
+    /// The offset and epoch to continue from. The page holds newer messages, or older ones if `reverse` is set.
     pub since: Option<(u64, &'a str)>,
-    /// Newest first.
+    /// Whether to read the newest messages first.
     pub reverse: bool,
 }
 
 impl<'a> Page<'a> {
-    /// Messages of a page without a limit, and at most.
+    /// The default page size. `LIMIT_MAX` is the largest allowed.
     const LIMIT: u32 = 100;
     const LIMIT_MAX: u32 = 1_000;
 
-    /// What clients and backends ask for (`interface.md` 1.1, `room:history`); `since` is an offset and its epoch.
+    /// Validates the page parameters of `room:history` or the HTTP API. `since` is an offset and its epoch.
     pub(crate) fn asked(
         limit: Option<u32>,
         since: (Option<u64>, Option<&'a str>),

@@ -1,7 +1,9 @@
-//! Hearing what is said to a room without being a client in it.
+//! Receives a room's events without a client in the room.
 //!
-//! Invariants: in the room's order, from the moment at which the listener is given out; who is too slow is told how much it
-//! missed, and where; whoever drops a listener does not listen any more.
+//! Invariants:
+//! - Events arrive in room order, starting when the listener is returned.
+//! - A slow listener is notified of how many events it missed, at the point where it missed them.
+//! - Dropping a listener ends its subscription.
 
 use mesh::room::RoomKey;
 
@@ -14,7 +16,7 @@ use crate::{
     util::envelope,
 };
 
-/// Somebody who listens to a room, on all nodes: from any thread, with any executor.
+/// A subscription to the events published to a room on any node. It can be used from any thread, with any executor.
 #[derive(Debug)]
 pub struct Listener {
     node: Node,
@@ -22,18 +24,18 @@ pub struct Listener {
     sounds: Sounds,
 }
 
-/// What a listener hears.
+/// An item that a [`Listener`] receives.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Heard {
-    /// An event; its offset is 0 if it is kept in no history.
+    /// A published event. Its offset is 0 if it is not stored in history.
     Event(Item),
-    /// The listener was too slow: so many events were left out here.
+    /// The listener was too slow, and this many events were dropped at this point.
     Missed(u64),
-    /// Continuity was lost, as `room:gap` tells clients: the history goes on in this epoch from this offset.
+    /// Events may have been missed, as `room:gap` reports to clients. The room continues from this epoch and offset.
     Gap {
-        /// The unbroken history from here on.
+        /// The epoch of the following events.
         epoch: String,
-        /// Where it goes on.
+        /// The offset from which the room continues.
         offset: u64,
     },
 }
@@ -43,11 +45,11 @@ impl Listener {
         Listener { node, room, sounds }
     }
 
-    /// Waits for what comes next; `None` when the node ends. Cancel safe.
+    /// Waits for the next item. Returns `None` when the node shuts down. Cancel safe.
     pub async fn next(&mut self) -> Option<Heard> {
         loop {
             let heard = match self.sounds.next().await? {
-                // What holds no event is nobody's business here.
+                // Frames that hold no event are skipped.
                 Sound::Frame(frame) => Item::of(&frame).map(Heard::Event),
                 Sound::Missed(missed) => Some(Heard::Missed(missed)),
                 Sound::Gap(stamp) => Some(Heard::Gap { epoch: envelope::epoch(stamp.lineage), offset: stamp.n }),

@@ -1,7 +1,8 @@
-//! The way into a node from any thread: timers, tasks and other connections reach sockets here, and speak without one.
+//! The handle to a node for other threads, timers and tasks, which use it to reach sockets and to broadcast.
 //!
-//! Invariants: the id of a socket names its shard, so a call is one message to one thread; the calls one thread makes about
-//! one socket are done in their order.
+//! Invariants:
+//! - A socket id names its shard, so a call is one message to one thread.
+//! - The calls that one thread makes for one socket run in order.
 
 use std::{fmt, sync::Arc};
 
@@ -17,7 +18,7 @@ use crate::{
 use mesh::room::RoomKey;
 use protocol::socket_id::{self, Place};
 
-/// A running node. Cheap to clone, and to be kept by whoever has something to say later.
+/// A handle to a running node. It is cheap to clone, and can be kept for later use on any thread.
 #[derive(Clone)]
 pub struct Node {
     context: Arc<Context>,
@@ -28,13 +29,13 @@ impl Node {
         Node { context }
     }
 
-    /// Does something with a socket, on its own thread and soon. This is how a timer speaks, and how one
-    /// socket's handler reaches another one.
+    /// Schedules `task` to run with a socket on that socket's thread. Use it from timers, or to reach another socket
+    /// from a handler.
     ///
-    /// If the socket is gone by then, `errand` is dropped without being called.
+    /// If the socket has disconnected by then, `task` is dropped without being called.
     ///
     /// # Errors
-    /// It will not be called, see [`CallError`].
+    /// See [`CallError`]. The task will not be called.
     pub fn call(&self, socket: &str, errand: impl FnOnce(&mut Socket<'_>) + Send + 'static) -> Result<(), CallError> {
         let place = self.place_of(socket).filter(|place| place.node == self.context.node.0);
         let shard = place.and_then(|place| self.context.shards.get(usize::from(place.shard)));
@@ -46,12 +47,12 @@ impl Node {
         Ok(())
     }
 
-    /// Speaks to a namespace, or to rooms and sockets in it, on all nodes; nobody in particular speaks.
+    /// Returns an emitter for a namespace, which reaches its rooms and sockets on all nodes. No socket is the sender.
     pub fn of(&self, namespace: &str) -> Speech {
         Speech::new(self.clone(), namespace)
     }
 
-    /// Whether clients can be in a namespace.
+    /// Whether clients can connect to a namespace.
     pub(crate) fn accepts(&self, namespace: &str) -> bool {
         self.context.handler.accepts(namespace)
     }
@@ -66,19 +67,21 @@ impl Node {
         self.context.is_admin_ui(namespace)
     }
 
-    /// Deletes what a room said until then, Unix milliseconds; the names of the nodes that did not hear of it yet.
+    /// Deletes a room's history up to `until_ms` (Unix milliseconds). Returns the names of the nodes that have not
+    /// confirmed it yet.
     ///
     /// # Errors
-    /// So many rooms are remembered that there is no place for another. Nothing was deleted.
+    /// The limit on tombstones is reached. Nothing was deleted.
     pub(crate) async fn forget(&self, room: &RoomKey, until_ms: u64) -> Result<Vec<String>, Refused> {
-        // Each time the epoch is another.
+        // Each deletion must produce a new epoch.
         let until_ms = until_ms.max(self.context.forgotten.until(room) + 1);
         let fact = (room.namespace().to_owned(), room.room().to_owned(), until_ms);
         let told = anti_entropy::tell(&self.context, &*self.context.forgotten, fact).await;
-        told.ok_or_else(|| Refused::new(Code::LimitReached, "too many rooms had their past deleted"))
+        told.ok_or_else(|| Refused::new(Code::LimitReached, "too many rooms have deleted history"))
     }
 
-    /// Whether a name is the id of a socket, or what an old client calls its own, here or elsewhere, alive or gone.
+    /// Whether a name is a socket id of this cluster, connected or not, including the form that Engine.IO 3 clients
+    /// use.
     pub(crate) fn is_socket_id(&self, name: &str) -> bool {
         self.place_of(name).is_some() || self.context.by_own_name(name).is_some()
     }
@@ -87,27 +90,27 @@ impl Node {
         self.context.sid_keys.find(|key| socket_id::place(socket, key))
     }
 
-    /// Whether the shard of a slot takes more.
+    /// Whether the mailbox of a slot's shard accepts more work.
     pub(super) fn has_room(&self, slot: u16) -> bool {
         !self.context.shards[usize::from(self.context.shard_of_slot(slot))].is_full()
     }
 
-    /// Has something said on the shard of a slot, by nobody.
+    /// Runs a task on a slot's shard, for a caller without a socket.
     pub(super) fn speak(&self, slot: u16, speaker: Speaker, errand: impl FnOnce(&mut Socket<'_>) + Send + 'static) {
         let shard = &self.context.shards[usize::from(self.context.shard_of_slot(slot))];
         shard.send(Message::Handler(HandlerMessage::Speak { speaker, errand: Box::new(errand) }));
     }
 
-    /// Answers an event, later than its handler returned and from whatever thread.
+    /// Acknowledges an event from any thread, after its handler has returned.
     ///
-    /// If its socket is gone by then, or its client could not read `args`, nothing is answered.
+    /// Nothing is sent if the socket has disconnected by then, or if `args` are invalid.
     ///
     /// # Errors
-    /// It will not be answered, see [`CallError`].
+    /// See [`CallError`]. The ack will not be sent.
     pub fn ack(&self, ack: Ack, args: Args) -> Result<(), CallError> {
         self.call(&ack.of.clone(), move |socket| {
             if let Err(error) = socket.ack(ack, &args) {
-                tracing::error!(%error, "the program's answer cannot be sent");
+                tracing::error!(%error, "failed to send the handler's ack");
             }
         })
     }
@@ -119,13 +122,13 @@ impl fmt::Debug for Node {
     }
 }
 
-/// Why a socket could not be called about. Nothing was done.
+/// Why a call for a socket could not be scheduled. Nothing was done.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum CallError {
-    /// This is no id of a socket of this node.
+    /// The id does not belong to a socket of this node.
     #[error("no socket of this node has this id")]
     Elsewhere,
-    /// Its thread has too much to do; again later.
-    #[error("too much waits for the socket's thread")]
+    /// The socket's thread is overloaded. Retry later.
+    #[error("the socket's thread is overloaded")]
     Overloaded,
 }

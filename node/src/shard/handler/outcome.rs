@@ -1,7 +1,8 @@
-//! What became of what a program asked for: nobody wants to know, an event's ack says it, or a closure is called.
+//! The outcomes of a handler's requests, which are ignored, sent to a client as an ack, or passed to a closure.
 //!
-//! Invariants: an outcome is told once, after the call that asked for it has returned; told by an ack, it is the very
-//! answer that the built-in events give, and costs no allocation but its text.
+//! Invariants:
+//! - An outcome is delivered once, after the call that made the request has returned.
+//! - An outcome sent as an ack has the same format as the replies of the built-in events, and allocates only its text.
 
 use std::{fmt, fmt::Write as _, marker::PhantomData, sync::Arc};
 
@@ -22,7 +23,7 @@ use crate::{
     util::envelope,
 };
 
-/// Something that was asked for and is not answered yet. Whoever drops it is not told what becomes of it.
+/// A request whose outcome has not arrived yet. Dropping it ignores the outcome; the request still runs.
 pub struct Asked<'a, T> {
     pending: &'a mut PendingRequests,
     question: u64,
@@ -34,7 +35,8 @@ impl<'a, T> Asked<'a, T> {
         Asked { pending: gateway.pending_mut(), question, outcome: PhantomData }
     }
 
-    /// The outcome is the answer to an event, as the built-in events give it: `{ok: true, …}` or `{ok: false, code, …}`.
+    /// Sends the outcome as the reply to `ack`, in the format of the built-in events: `{ok: true, …}` or `{ok: false,
+    /// code, …}`.
     pub fn answer(self, ack: impl Into<Option<Ack>>) {
         if let Some(ack) = ack.into() {
             self.pending.set_then(self.question, Then::Ack(ack));
@@ -99,12 +101,12 @@ impl<T> fmt::Debug for Asked<'_, T> {
     }
 }
 
-/// Where a message stands.
+/// The position of a published message in its room.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Published {
-    /// The unbroken history its offset belongs to.
+    /// The epoch that the offset belongs to. Offsets are comparable only within one epoch.
     pub epoch: String,
-    /// Its place there; `None` for what is kept in no history, or went to several rooms.
+    /// The message's offset, or `None` if it is not stored in history or went to several rooms.
     pub offset: Option<u64>,
 }
 
@@ -124,35 +126,35 @@ impl Published {
     }
 }
 
-/// What a room holds of its past.
+/// A page of a room's history.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct History {
-    /// The unbroken history that offsets belong to.
+    /// The room's current epoch. Offsets are comparable only within one epoch.
     pub epoch: String,
-    /// The newest offset there.
+    /// The room's newest offset.
     pub offset: u64,
-    /// What was asked for, oldest first unless in reverse.
+    /// The requested events, oldest first unless read in reverse.
     pub items: Vec<Item>,
-    /// Nothing further is there in the direction of reading.
+    /// Whether there are no further events in the direction of reading.
     pub complete: bool,
-    /// Something between the position that was asked from and the first item is not retained any more.
+    /// Whether events between the requested position and the first item are no longer retained.
     pub gap: bool,
 }
 
-/// An old event.
+/// An event that was published to a room.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Item {
-    /// Its place in the history.
+    /// The event's offset in the room.
     pub offset: u64,
-    /// The unbroken history that the offset belongs to.
+    /// The epoch that the offset belongs to.
     pub epoch: String,
     /// The event's name.
     pub event: String,
-    /// Its arguments.
+    /// The event's arguments.
     pub args: Args,
-    /// When it was published, Unix milliseconds.
+    /// When the event was published, in Unix milliseconds.
     pub time_ms: u64,
-    /// The user who published it.
+    /// The user who published the event.
     pub from: Option<String>,
 }
 
@@ -181,12 +183,12 @@ impl Item {
     }
 }
 
-/// Who is present in a room: those who joined it and show themselves.
+/// The members that joined a room with presence.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Present {
-    /// What others see of each: the JSON text of an object with `id`, and `user` and `info` where they are known.
+    /// Each member as the JSON text of an object with `id`, and with `user` and `info` if they are known.
     pub members: Vec<String>,
-    /// Some node could not be heard: there may be others, and some of these may be gone.
+    /// Whether a node was unreachable, so that the list may lack members or include some that have left.
     pub partial: bool,
 }
 
@@ -205,59 +207,59 @@ impl Present {
     }
 }
 
-/// A slot answers what was asked; anything else is a bug that must not look like success.
+/// The error for an outcome of the wrong kind, which is a bug and must not look like success.
 fn another() -> Refused {
-    Refused::new(Code::Internal, "nothing is known about the effect")
+    Refused::new(Code::Internal, "internal error; the operation may or may not have taken effect")
 }
 
-/// A closure that is told an outcome.
+/// A closure that receives an outcome.
 pub(crate) type Call = Box<dyn FnOnce(&mut Socket<'_>, Result<Outcome, Refused>)>;
 
-/// Who is told an outcome.
+/// The recipient of a request's outcome.
 pub(crate) enum Then {
-    /// Nobody.
+    /// The outcome is ignored.
     Nothing,
     /// The client that waits for this ack.
     Ack(Ack),
-    /// The program.
+    /// A closure of the handler.
     Call(Call),
-    /// A question that several others are the answer to.
+    /// The group request with this token, which this request is part of.
     Part(u64),
-    /// An order that several joins are part of.
+    /// The join command with this index, which this join is part of.
     Order(usize),
-    /// An order that waits until rooms have shown what they had.
+    /// The barrier with this id, which waits for the room's earlier messages.
     Settled(u64),
-    /// A session that comes back.
+    /// A session recovery, which is rejoining the room.
     Return,
 }
 
-/// What was answered, when what was asked was taken.
+/// The result of a successful request.
 pub(crate) enum Outcome {
     Published(Stamp),
     Joined(Joined),
     History(slot::History),
     Presence(Roster),
-    /// Sockets are told about.
+    /// A listing of sockets or rooms.
     Listed(Carried),
-    /// Something was done with sockets.
+    /// The result of a bulk count, join, leave or disconnect.
     Reached(Carried),
 }
 
-/// A room was joined.
+/// The result of a successful join.
 pub(crate) struct Joined {
     pub(crate) room: RoomKey,
     pub(crate) history: slot::History,
     pub(crate) shows: Shows,
 }
 
-/// How the past of a joined room is shown.
+/// How a join returns the room's history.
 #[derive(Clone, Copy)]
 pub(crate) enum Shows {
-    /// It was not asked for.
+    /// No history was requested.
     Nothing,
-    /// In the answer.
+    /// The history is included in the reply.
     History,
-    /// As so many events behind the answer.
+    /// The history follows the reply as this many events.
     Replay(usize),
 }
 
@@ -269,7 +271,7 @@ impl Outcome {
         }
     }
 
-    /// The answer to the event that asked for it (`interface.md` 1.1), for a client with this parser.
+    /// Formats the outcome as the ack of a built-in event, for a client with this parser.
     pub(crate) fn answer(&self, parser: Parser) -> Args {
         match self {
             Outcome::Published(stamp) if stamp.n == 0 => envelope::answer(r#"{"ok":true}"#, Vec::new()),
@@ -293,7 +295,7 @@ impl Outcome {
 impl Joined {
     fn answer(&self, parser: Parser) -> Args {
         let history = &self.history;
-        // A string always serialises.
+        // Serializing a string cannot fail.
         let name = serde_json::to_string(self.room.room()).unwrap_or_default();
         let (epoch, offset) = (envelope::epoch(history.lineage), history.head);
         let mut body = format!(r#"{{"ok":true,"room":{name},"epoch":"{epoch}","offset":{offset}"#);
@@ -334,7 +336,7 @@ fn page(history: &slot::History, parser: Parser) -> Args {
     envelope::answer(&body, items.attachments)
 }
 
-/// Members, each a JSON text, as a JSON array.
+/// Joins members, each already JSON text, into a JSON array.
 fn listed(members: &[ByteString]) -> String {
     let length = members.iter().map(|member| member.len() + 1).sum::<usize>() + 2;
     let mut out = String::with_capacity(length);

@@ -1,7 +1,9 @@
-//! What became of something that was asked for from outside the shards.
+//! The outcome of a request made from outside the shards.
 //!
-//! Invariants: told once; what was asked for is done whether or not somebody waits; a node that ends without having told
-//! says `draining`.
+//! Invariants:
+//! - The outcome is delivered once.
+//! - The request runs whether or not the caller waits for it.
+//! - If the node shuts down first, the outcome is `draining`.
 
 use std::{
     pin::Pin,
@@ -12,13 +14,13 @@ use tokio::sync::oneshot;
 
 use super::{Code, Refused};
 
-/// An outcome that is on its way: a future for any executor, or [`Reply::wait`] for a thread that may block. Whoever drops
-/// it is not told.
+/// A pending outcome. Await it on any executor, or call [`Reply::wait`] on a thread that may block. Dropping it ignores
+/// the outcome.
 #[derive(Debug)]
-#[must_use = "what was asked for is done in any case; `drop` says that nobody wants to know"]
+#[must_use = "the request runs regardless; call `drop` to ignore its outcome"]
 pub struct Reply<T>(oneshot::Receiver<Result<T, Refused>>);
 
-/// The other end of a `Reply`.
+/// The sending end of a `Reply`.
 #[derive(Debug)]
 pub(super) struct Tell<T>(oneshot::Sender<Result<T, Refused>>);
 
@@ -28,11 +30,11 @@ impl<T> Reply<T> {
         (Tell(tell), Reply(reply))
     }
 
-    /// Blocks this thread until the outcome is there. Never call it in a handler or in an asynchronous task: it would stop
-    /// the very thread that has to answer, and panics there.
+    /// Blocks this thread until the outcome arrives. Never call it in a handler or an asynchronous task: it would block
+    /// the thread that has to reply, and panics there.
     ///
     /// # Errors
-    /// It had no effect, see [`Refused`].
+    /// The request was refused; see [`Refused`].
     pub fn wait(self) -> Result<T, Refused> {
         self.0.blocking_recv().unwrap_or_else(|_| Err(ended()))
     }
@@ -47,12 +49,12 @@ impl<T> Future for Reply<T> {
 }
 
 impl<T> Tell<T> {
-    /// Nobody may want to know any more.
+    /// Sends the outcome, ignoring a `Reply` that was dropped.
     pub(super) fn tell(self, outcome: Result<T, Refused>) {
         let _ = self.0.send(outcome);
     }
 }
 
 fn ended() -> Refused {
-    Refused::new(Code::Draining, "this node is going away; whether it had an effect is unknown")
+    Refused::new(Code::Draining, "this node is shutting down; the operation may or may not have taken effect")
 }

@@ -1,7 +1,9 @@
-//! One socket while a handler is called about it, and through it the whole gateway: everything a program can do.
+//! The socket that a handler is called with, through which it uses the whole gateway.
 //!
-//! Invariants: what is done here is done at once or started at once, and nothing waits; whoever it is done for is only
-//! named here, and may be gone before the answer comes; ending a socket happens when the call has returned.
+//! Invariants:
+//! - Every method completes or starts its work immediately, and never waits.
+//! - A `Socket` only refers to the client's socket, which may disconnect before an outcome arrives.
+//! - A disconnect takes effect after the handler call has returned.
 
 use std::{
     sync::Arc,
@@ -25,12 +27,12 @@ use crate::{
     util::{clock, envelope, names::Names},
 };
 
-/// See the module.
+/// A client's socket during a handler call. Use it to emit, acknowledge, join rooms and broadcast.
 pub struct Socket<'a> {
     pub(super) gateway: &'a mut Gateway,
     pub(super) who: Asker,
     pub(super) now: Instant,
-    /// It is being taken apart: it has its rooms, and hears nothing.
+    /// Whether the socket is disconnecting: it still has its rooms, but receives nothing.
     going: bool,
 }
 
@@ -43,40 +45,40 @@ impl<'a> Socket<'a> {
         Socket { gateway, who, now, going: true }
     }
 
-    /// The id its client sees.
+    /// The socket id, as the client sees it.
     pub fn id(&self) -> &str {
         &self.who.socket
     }
 
-    /// Its namespace, `/` or `/name`.
+    /// The socket's namespace, `/` or `/name`.
     pub fn namespace(&self) -> &str {
         &self.who.namespace
     }
 
-    /// The user its client signed in as.
+    /// The user that the client authenticated as.
     pub fn user(&self) -> Option<&str> {
         self.identity()?.user.as_deref()
     }
 
-    /// What others are shown next to the user.
+    /// The public metadata that other clients see next to the user name.
     pub fn info(&self) -> Option<&RawValue> {
         self.identity()?.info.as_deref()
     }
 
-    /// What the program keeps with it.
+    /// The application data stored with the socket.
     pub fn data(&self) -> Option<&RawValue> {
         self.identity()?.data.as_deref()
     }
 
-    /// Keeps something with it, for as long as it lives. A client that comes back is a new socket in this: what
-    /// [`Handler::admit`](super::Handler::admit) said of it then counts.
+    /// Stores application data for the lifetime of the socket. Recovery does not restore it: a recovered socket has the
+    /// data that [`Handler::admit`](super::Handler::admit) returned on reconnect.
     pub fn set_data(&mut self, data: Option<Box<RawValue>>) {
         self.gateway.clients_mut().set_data(&self.who, data);
     }
 
-    /// Says who its client is from now on: it leaves the room of the user it was and enters that of the user it is. What it
-    /// published before, and what others see of it in rooms it is in, keeps the name it had.
-    /// A user who keeps the name keeps what the token said, and its end.
+    /// Changes the client's identity, and moves the socket from the old user's room to the new user's. Messages already
+    /// published and existing presence entries keep the old name. If the name is unchanged, the token's grants and
+    /// expiry are kept.
     pub fn set_identity(&mut self, identity: Identity) {
         let before = self.identity().filter(|before| before.name() == identity.name());
         let grant = identity.grant.clone().or_else(|| before?.grant.clone());
@@ -84,73 +86,74 @@ impl<'a> Socket<'a> {
         self.gateway.set_identity(&self.who, Identity { grant, until, ..identity }, self.now);
     }
 
-    /// Unix seconds at which its client's token or session ends, and its connection is closed; `None` if neither does.
+    /// When the client's token or session expires and its connection is closed, in Unix seconds. `None` if neither
+    /// expires.
     pub fn expires_at(&self) -> Option<u64> {
         self.identity()?.expires_at()
     }
 
-    /// Takes a newer token of the same user: from now on what that one says counts. Rooms stay as they are.
+    /// Replaces the client's token with a newer one of the same user. The socket's rooms do not change.
     pub(crate) fn refresh(&mut self, token: &str) -> Result<(), Refused> {
         let identity = self.gate().verify(token, clock::wall_ms())?;
         if identity.name() != self.user() {
-            return Err(Refused::forbidden("token: another user's; connect anew to become somebody else"));
+            return Err(Refused::forbidden("token: belongs to another user; reconnect to change the user"));
         }
         self.set_identity(identity);
         Ok(())
     }
 
-    /// What checks tokens.
+    /// The authenticator that checks clients' tokens.
     pub(crate) fn gate(&self) -> &Gate {
         &self.gateway.env().context.gate
     }
 
-    /// Whether the configuration says how tokens are checked.
+    /// Whether token authentication is configured.
     pub(crate) fn takes_tokens(&self) -> bool {
         self.gate().takes_tokens()
     }
 
-    /// What its client's token grants.
+    /// The claims of the client's token.
     pub(crate) fn grant(&self) -> Option<&Arc<Grant>> {
         self.identity()?.grant.as_ref()
     }
 
-    /// The node it is connected to: for whoever wants to come back to it later, from any thread.
+    /// A handle to the socket's node, for reaching the socket later from any thread.
     pub fn node(&self) -> Node {
         Node::new(self.gateway.env().context.clone())
     }
 
-    /// Whether its client came back to it: it is in its rooms, and was given what it missed.
+    /// Whether the client recovered its session: its rooms were restored, and it was sent the events it missed.
     pub fn was_recovered(&self) -> bool {
         self.gateway.clients().was_recovered(&self.who)
     }
 
-    /// Whether it is still there. It may not be when an answer comes, and is not in
+    /// Whether the socket is still connected. It may not be when an outcome arrives, and is not in
     /// [`Handler::on_disconnect`](super::Handler::on_disconnect).
     pub fn is_connected(&self) -> bool {
         !self.going && self.gateway.clients().socket(&self.who).is_some()
     }
 
-    /// The rooms it is in; that of its own id is not among them.
+    /// The rooms that the socket is in, excluding the room of its own id.
     pub fn rooms(&self) -> Vec<&str> {
         self.gateway.members().room_names(&self.who)
     }
 
-    /// Whether it is in a room.
+    /// Whether the socket is in a room.
     pub fn is_in(&self, room: &str) -> bool {
         self.gateway.members().is_in(&self.who, room)
     }
 
-    /// Sends it an event. `args` are those behind the name.
+    /// Sends an event to the client. `args` are the arguments after the event name.
     ///
     /// # Errors
-    /// The client could not read it or is gone, see [`SayError`]. Nothing was sent.
+    /// The event is invalid or the socket has disconnected; see [`EmitError`]. Nothing was sent.
     pub fn emit(&mut self, event: &str, args: &Args) -> Result<(), SayError> {
         let packet = self.packet(event, None, args)?;
         self.gateway.unicast().send(&self.who, &packet);
         Ok(())
     }
 
-    /// As `emit`, but only if nothing waits for it already; whether it was sent.
+    /// As `emit`, but drops the event if the connection already has queued output. Returns whether it was sent.
     ///
     /// # Errors
     /// As [`Socket::emit`].
@@ -159,11 +162,11 @@ impl<'a> Socket<'a> {
         Ok(self.gateway.unicast().send_volatile(&self.who, &packet))
     }
 
-    /// Sends it an event and waits for its client's answer. `then` is called once: with the answer, or with why there is
-    /// none. At most 256 may be open per connection.
+    /// Sends an event that expects an ack. `then` is called once, with the client's reply or the reason why there is
+    /// none. A connection may have at most 256 pending acks.
     ///
     /// # Errors
-    /// As [`Socket::emit`], or too many are open. Nothing was sent, and `then` is not called.
+    /// As [`Socket::emit`], or too many acks are pending. Nothing was sent, and `then` is not called.
     pub fn ask(
         &mut self,
         event: &str,
@@ -178,26 +181,26 @@ impl<'a> Socket<'a> {
         Ok(())
     }
 
-    /// Answers an event: its own or another socket's. If that one is gone, the answer goes nowhere.
+    /// Acknowledges an event of this socket or another. If that socket has disconnected, the reply is discarded.
     ///
     /// # Errors
-    /// The client could not read it, see [`SayError`]. Nothing was sent, and the event stays unanswered.
+    /// The arguments are invalid; see [`EmitError`]. Nothing was sent, and the event stays unacknowledged.
     pub fn ack(&mut self, ack: Ack, args: &Args) -> Result<(), SayError> {
         check(args)?;
         self.gateway.unicast().ack(ack, args.clone());
         Ok(())
     }
 
-    /// Answers an event, if its client waits, with `{ok: false, code, message}`, and counts the refusal.
+    /// Counts a refusal, and replies with `{ok: false, code, message}` if the client expects an ack.
     pub fn refuse(&mut self, ack: impl Into<Option<Ack>>, why: &Refused) {
         self.gateway.unicast().refuse(ack.into(), why);
     }
 
-    /// Takes it into a room; nobody is asked for permission. It receives what is published from the outcome on; the past
-    /// that was asked for is the outcome, or reaches its client before that.
+    /// Joins the socket to a room, without a permission check. It receives everything published from the outcome on.
+    /// Requested history is returned in the outcome, or is replayed to the client before any new event.
     ///
     /// # Errors
-    /// See [`SayError`]. Nothing was changed.
+    /// See [`EmitError`]. Nothing was changed.
     pub fn join<'j>(&mut self, join: impl Into<Join<'j>>) -> Result<Asked<'_, History>, SayError> {
         let Join { room, want, replay, manner } = join.into();
         self.names().room(room).map_err(|_| SayError::Name)?;
@@ -212,7 +215,7 @@ impl<'a> Socket<'a> {
         Ok(Asked::new(self.gateway, question))
     }
 
-    /// Takes it out of a room. A join that is not answered yet is answered, and has no effect.
+    /// Removes the socket from a room. A pending join of that room still gets its outcome, but has no effect.
     pub fn leave(&mut self, room: &str) {
         self.gateway.leave(&self.who, room, self.now);
     }
@@ -227,83 +230,86 @@ impl<'a> Socket<'a> {
         Ok(())
     }
 
-    /// Delivers the messages that are pending in its rooms, so that the next `emit` or `ack` cannot overtake them.
+    /// Delivers the messages that are pending in the socket's rooms, so that the next `emit` or `ack` cannot overtake
+    /// them.
     pub(crate) fn flush_rooms(&mut self) {
         self.gateway.fanout().deliver_socket(&self.who, Leaving::Namespace);
     }
 
-    /// Queues its client's events until `later` has completed.
+    /// Queues the client's events until `later` has completed.
     pub(crate) fn hold_events(&mut self, later: super::Later<super::Handled>) {
         self.gateway.await_handled(self.who.clone(), String::new(), later);
     }
 
-    /// Answered when whoever may have to give the socket back to its client knows which rooms it is in now.
+    /// Completes when the socket's recovery record, if it has one, lists its current rooms.
     pub(crate) fn settled(&mut self) -> Asked<'_, Published> {
         let question = self.gateway.records().when_written(&self.who);
         Asked::new(self.gateway, question)
     }
 
-    /// Reads what a room of its namespace holds of its past. It need not be a member.
+    /// Reads the history of a room in the socket's namespace. The socket need not be a member.
     ///
     /// # Errors
-    /// See [`SayError`]. Nothing was asked.
+    /// See [`EmitError`]. No request was made.
     pub fn history(&mut self, room: &str, page: Page<'_>) -> Result<Asked<'_, History>, SayError> {
         self.to(room).history(page)
     }
 
-    /// Who is present in a room of its namespace. It need not be a member.
+    /// Lists the present members of a room in the socket's namespace. The socket need not be a member.
     ///
     /// # Errors
-    /// See [`SayError`]. Nothing was asked.
+    /// See [`EmitError`]. No request was made.
     pub fn presence(&mut self, room: &str) -> Result<Asked<'_, Present>, SayError> {
         self.to(room).presence()
     }
 
-    /// Reaches the others in a room, or the one socket whose id this is.
+    /// Selects the other members of a room, or the socket with this id.
     pub fn to(&mut self, room: &str) -> Broadcast<'_, 'a> {
         self.broadcast().to(room)
     }
 
-    /// Reaches everybody else in its namespace.
+    /// Selects all other sockets in this socket's namespace.
     pub fn broadcast(&mut self) -> Broadcast<'_, 'a> {
         let (audience, own) = (Audience::new(self.who.namespace.clone()), self.who.socket.clone());
         Broadcast::new(self, audience, Some(own))
     }
 
-    /// Reaches everybody in a namespace. Nobody is left out: in another one this socket is not.
+    /// Selects all sockets in a namespace, without excluding this socket.
     pub fn of(&mut self, namespace: &str) -> Broadcast<'_, 'a> {
         Broadcast::new(self, Audience::new(namespace.into()), None)
     }
 
-    /// Sends it out of its namespace: the client library says `io server disconnect` and does not come back by itself.
-    /// The connection goes on. Happens when the handler has returned; what other nodes have acknowledged may not be here by then
-    /// ([`Broadcast::disconnect_sockets`] waits for it).
+    /// Disconnects the socket from its namespace when the handler returns. The client library reports `io server
+    /// disconnect` and does not reconnect by itself. The connection stays open.
+    ///
+    /// Messages that other nodes have acknowledged may not have arrived by then; [`Broadcast::disconnect_sockets`]
+    /// waits for them.
     pub fn disconnect(&mut self) {
         self.gateway.disconnect_after_call(self.who.clone(), Leaving::Namespace);
     }
 
-    /// Closes its connection, with all namespaces: the client library comes back by itself. Happens when the handler has
-    /// returned.
+    /// Closes the whole connection when the handler returns. The client library reconnects by itself.
     pub fn close(&mut self) {
         self.gateway.disconnect_after_call(self.who.clone(), Leaving::Connection);
     }
 
-    /// Whether a name is the id of a socket, or what an old client calls its own, here or elsewhere, alive or gone.
+    /// Whether a name is a socket id of this cluster, connected or not, including the form that Engine.IO 3 clients
+    /// use.
     pub fn is_socket_id(&self, name: &str) -> bool {
         self.gateway.env().locate_socket(name).is_some() || self.gateway.env().context.by_own_name(name).is_some()
     }
 
-    /// Refuses what has waited behind its client's own flood for too long.
+    /// Fails with `overloaded` if the current event has waited too long behind the client's earlier input.
     pub(crate) fn check_in_time(&self) -> Result<(), Refused> {
         self.gateway.pending().check_in_time()
     }
 
-    /// A room as it was named, which may be by what an old client calls its socket.
+    /// Normalizes a room name: an Engine.IO 3 client's name for its socket becomes the socket id.
     pub(super) fn room_named(&self, room: &str) -> ByteString {
         self.gateway.env().context.by_own_name(room).unwrap_or_else(|| owned(room))
     }
 
-    /// What the names of rooms and events have to be like.
+    /// The rules for room and event names.
     pub(crate) fn names(&self) -> &Names {
         &self.gateway.env().context.names
     }
@@ -326,7 +332,7 @@ impl<'a> Socket<'a> {
     }
 }
 
-/// Whether the stock client can read these arguments.
+/// Checks that the stock client can parse these arguments.
 pub(super) fn check(args: &Args) -> Result<(), SayError> {
     if args.attachments.len() > envelope::ATTACHMENTS_MAX {
         return Err(SayError::TooManyAttachments);
@@ -335,7 +341,7 @@ pub(super) fn check(args: &Args) -> Result<(), SayError> {
     Ok(())
 }
 
-/// Whether a program may give an event this name.
+/// Checks that a handler may use this event name.
 pub(super) fn check_event(event: &str, names: &Names) -> Result<(), SayError> {
     if RESERVED_EVENTS.contains(&event) {
         return Err(SayError::ReservedName);
@@ -343,7 +349,7 @@ pub(super) fn check_event(event: &str, names: &Names) -> Result<(), SayError> {
     names.check("event", event).map_err(|_| SayError::Name)
 }
 
-/// The name as it is shared from here on.
+/// Copies a name into a string that is cheap to clone.
 pub(super) fn owned(name: &str) -> ByteString {
     ByteString::from(name)
 }

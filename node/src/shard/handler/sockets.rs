@@ -1,7 +1,9 @@
-//! What a program is told about sockets wherever they are, and about what was done with them.
+//! The results of cluster-wide socket commands: listings of sockets and rooms, and the counts of bulk operations.
 //!
-//! Invariants: a node that was not heard is named; the JSON of a socket is made on its own node; clients are not told where
-//! others are connected from.
+//! Invariants:
+//! - A node that did not reply is named in the result.
+//! - A socket's JSON is produced on its own node.
+//! - Clients never see the connection details of other clients.
 
 use std::{fmt::Write as _, net::IpAddr};
 
@@ -12,50 +14,50 @@ use serde_json::value::RawValue;
 
 use crate::shard::commands::Carried;
 
-/// Part of a list of sockets, in the order of their ids.
+/// Selects a page of a socket listing, which is sorted by id.
 #[derive(Clone, Copy, Debug)]
 pub struct Listing<'a> {
-    /// At most so many, and never more than 1,000.
+    /// The maximum number of entries, capped at 1,000.
     pub limit: u32,
-    /// Those behind this id: [`Sockets::next`] of the page before; empty for the first page.
+    /// The page starts after this id: [`Sockets::next`] of the previous page, or empty for the first page.
     pub after: &'a str,
 }
 
 impl Default for Listing<'_> {
-    /// The first thousand.
+    /// The first page, with up to 1,000 entries.
     fn default() -> Self {
         Listing { limit: crate::shard::commands::PAGE_MAX, after: "" }
     }
 }
 
-/// Sockets, wherever they are.
+/// A page of sockets from all nodes.
 #[derive(Clone, Debug)]
 pub struct Sockets {
-    /// In the order of their ids.
+    /// The sockets, sorted by id.
     pub sockets: Vec<SocketInfo>,
-    /// How many there are, on this page or not.
+    /// The total number of matching sockets, on all pages.
     pub count: u64,
-    /// Where the next page begins; `None` = this is the last.
+    /// The `after` value for the next page, or `None` on the last page.
     pub next: Option<String>,
-    /// Names of the nodes that did not answer in time: what they have is missing.
+    /// Names of the nodes that did not reply in time. Their sockets are missing.
     pub unheard: Vec<String>,
 }
 
-/// A socket, as its node knows it.
+/// A connected socket.
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 pub struct SocketInfo {
-    /// The id its client sees.
+    /// The socket id, as the client sees it.
     pub id: String,
-    /// The user its client signed in as.
+    /// The user that the client authenticated as.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub user: Option<String>,
-    /// What others are shown next to the user.
+    /// The public metadata that other clients see next to the user name.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(with = "Option<serde_json::Value>")]
     pub info: Option<Box<RawValue>>,
-    /// The rooms it is in; that of its own id is not among them.
+    /// The rooms that the socket is in, excluding the room of its own id.
     pub rooms: Vec<String>,
-    /// Its connection. Not in what [`Asked::answer`](super::Asked::answer) tells a client of others.
+    /// The socket's connection. Omitted from listings that are sent to clients.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub connection: Option<ConnectionInfo>,
 }
@@ -63,43 +65,44 @@ pub struct SocketInfo {
 /// The connection of a socket.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct ConnectionInfo {
-    /// The same for all sockets of one connection, and for those of no other.
+    /// An id that is unique to the connection and shared by all its sockets.
     pub id: String,
-    /// The name of its node.
+    /// The name of the node that holds the connection.
     pub node: String,
-    /// `polling` or `websocket`.
+    /// The transport: `polling` or `websocket`.
     pub transport: String,
-    /// Where it comes from, as [`Handshake::address`](super::Handshake::address).
+    /// The client's IP address, as reported by a trusted proxy if there is one.
     pub address: IpAddr,
-    /// Seconds since it was opened.
+    /// Seconds since the connection was opened.
     pub age_s: u32,
 }
 
-/// Rooms of a namespace, wherever their members are.
+/// A page of a namespace's rooms, with members counted on all nodes.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RoomList {
-    /// Names in their order, each with how many sockets are in it.
+    /// The room names in sorted order, each with its number of sockets.
     pub rooms: Vec<(String, u64)>,
-    /// Where the next page begins; `None` = this is the last.
+    /// The `after` value for the next page, or `None` on the last page.
     pub next: Option<String>,
-    /// Names of the nodes that did not answer in time: their members are missing.
+    /// Names of the nodes that did not reply in time. Their members are not counted.
     pub unheard: Vec<String>,
 }
 
-/// What was done with sockets, wherever they are.
+/// The result of a bulk count, join, leave or disconnect on all nodes.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Reached {
-    /// Sockets that were meant.
+    /// The number of sockets that were selected.
     pub sockets: u64,
-    /// Joins of them that were refused: the socket went, or has too many rooms, or the room could not be reached.
+    /// The number of joins that failed, because the socket disconnected or has too many rooms, or the room was
+    /// unreachable.
     pub refused: u64,
-    /// Names of the nodes that did not answer in time: whether they did it is unknown.
+    /// Names of the nodes that did not reply in time. They may or may not have executed the operation.
     pub unheard: Vec<String>,
 }
 
 impl Sockets {
     pub(super) fn of(carried: &Carried) -> Sockets {
-        // Made by `SocketInfo` itself; a later version may show what this one cannot read, and leaves it out.
+        // Each body is a serialized `SocketInfo`. One from a later version that cannot be parsed is skipped.
         let sockets = carried.done.sockets.iter().filter_map(|told| serde_json::from_str(&told.body).ok()).collect();
         let Carried { done, unheard } = carried;
         Sockets { sockets, count: done.count, next: next(carried).map(str::to_owned), unheard: unheard.clone() }
@@ -121,17 +124,17 @@ impl Reached {
     }
 }
 
-/// Where the next page begins.
+/// The id after which the next page begins, if there is one.
 fn next(carried: &Carried) -> Option<&str> {
     carried.done.sockets.last().filter(|_| carried.done.more).map(|told| &*told.id)
 }
 
-/// A list as an answer shows it: `{ok, sockets: […], count, next?, partial, silent?}`.
+/// Formats a listing as an ack: `{ok, sockets: […], count, next?, partial, silent?}`.
 pub(super) fn listed(carried: &Carried) -> String {
-    // Where somebody is connected from is no affair of other clients.
+    // Connection details, such as addresses, are not shown to other clients.
     let sockets = Sockets::of(carried).sockets.into_iter().map(|socket| SocketInfo { connection: None, ..socket });
     let sockets: Vec<SocketInfo> = sockets.collect();
-    // Names and checked JSON always serialise.
+    // Serializing names and validated JSON cannot fail.
     let sockets = serde_json::to_string(&sockets).unwrap_or_default();
     let mut out = format!(r#"{{"ok":true,"sockets":{sockets},"count":{}"#, carried.done.count);
     if let Some(next) = next(carried) {
@@ -141,7 +144,7 @@ pub(super) fn listed(carried: &Carried) -> String {
     out
 }
 
-/// What was done, as an answer shows it: `{ok, sockets: n, refused?: n, partial, silent?}`.
+/// Formats a bulk result as an ack: `{ok, sockets: n, refused?: n, partial, silent?}`.
 pub(super) fn reached(carried: &Carried) -> String {
     let mut out = format!(r#"{{"ok":true,"sockets":{}"#, carried.done.count);
     if carried.done.refused > 0 {
@@ -154,7 +157,7 @@ pub(super) fn reached(carried: &Carried) -> String {
 fn put_partial(out: &mut String, carried: &Carried) {
     let _ = write!(out, r#","partial":{}"#, !carried.unheard.is_empty());
     if !carried.unheard.is_empty() {
-        // Names always serialise.
+        // Serializing names cannot fail.
         let _ = write!(out, r#","silent":{}"#, serde_json::to_string(&carried.unheard).unwrap_or_default());
     }
     out.push('}');

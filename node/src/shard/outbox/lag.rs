@@ -1,13 +1,15 @@
-//! What one connection is behind, and whether that is too much.
+//! The backlog of one lagging connection, and its limits.
 //!
 //! Invariants:
-//! - segments are whole frames, but for the beginning of the first: `open` says where its next frame starts;
-//! - what others get too is not copied: it is a cursor into a room's log, or shared bytes;
-//! - own bytes wait in as few segments as their place between those of rooms allows: however small an answer is, it costs its
-//!   bytes;
-//! - rooms and own answers are bounded apart: a large answer over a slow line is no reason to cut anybody off;
-//! - neither is a burst: a connection beyond `limits.queue_bytes` stays open while it catches up, as far as [`behind_max`];
-//! - both bounds grow with the size of what is queued, so that a few large messages never cut off a client that reads them.
+//! - Segments hold whole frames, except at the start of the first one: `open` is where its next frame begins.
+//! - Bytes shared with other connections are not copied: a segment is a cursor into a room's log, or shared `Bytes`.
+//! - Consecutive own bytes are merged into one segment, so a small reply costs only its bytes.
+//! - Room messages and own replies have separate limits, so a large reply over a slow link does not disconnect a
+//!   client.
+//! - A burst does not either: a connection beyond `limits.queue_bytes` stays open while it catches up, up to
+//!   [`behind_max`].
+//! - Both limits grow with the size of the queued messages, so a few large messages never disconnect a client that
+//!   reads them.
 
 use std::collections::VecDeque;
 
@@ -16,75 +18,78 @@ use protocol::engine::{burst_allowance, frame::next_frame};
 
 use crate::shard::room::{Rooms, StreamId};
 
-/// Answers that may wait for one connection: two of the largest histories, or `limits.queue_bytes` if that is more.
+/// The limit for a connection's queued replies: two of the largest history replies. `limits.queue_bytes` applies if it
+/// is larger.
 const OWN_BYTES_MAX: usize = 8 * 1024 * 1024;
-/// This many frames of the size of the largest one may wait in addition.
+/// This many frames of the size of the largest one may be queued on top of `OWN_BYTES_MAX`.
 const OWN_LARGE_FRAMES: usize = 4;
-/// What a burst of small messages may put a connection behind beyond `limits.queue_bytes`.
+/// How far a burst of small messages may push a backlog beyond `limits.queue_bytes`.
 const BURST_BYTES: usize = 4 * 1024 * 1024;
-/// Looks in a row, a second apart, at which a connection may be beyond `limits.queue_bytes` without having gained: a lost packet or
-/// a change of the radio cell is over by then.
+/// The number of consecutive checks, one per second, at which a backlog may exceed `limits.queue_bytes` without
+/// shrinking. That outlasts a lost packet or a cellular handover.
 const STRIKES_MAX: u8 = 5;
 
-/// How far a connection may be behind its rooms, and so what their logs keep, apart from the allowance for large messages.
+/// The maximum backlog of room messages, and so the size that room logs retain, before the allowance for large
+/// messages.
 pub(crate) fn behind_max(queue_bytes: usize) -> usize {
     queue_bytes + BURST_BYTES
 }
 
-/// One stretch of what a connection is behind.
+/// One contiguous part of a backlog.
 #[derive(Debug)]
 enum Segment {
     /// Bytes only this connection gets.
     Own(BytesMut),
-    /// What a room said, as all members get it who can come back and are equally far.
+    /// Room messages shared by the recoverable members that are at the same positions.
     Shared(Bytes),
-    /// A room's log from one position to another.
+    /// A cursor: a range of a room's log.
     Room { stream: StreamId, from: u64, to: u64 },
 }
 
-/// See the module.
+/// The unwritten output of a lagging connection, in order.
 #[derive(Debug, Default)]
 pub(super) struct Lag {
     segments: VecDeque<Segment>,
-    /// Bytes of those that rooms said.
+    /// Queued bytes of room messages.
     room_bytes: usize,
-    /// Bytes of those that only this connection gets.
+    /// Queued bytes that only this connection gets.
     own_bytes: usize,
-    /// The largest frame that a room added.
+    /// The size of the largest room frame that was queued.
     largest_in_rooms: usize,
-    /// The largest frame among its own bytes.
+    /// The size of the largest own frame that was queued.
     largest_own: usize,
-    /// The first so many bytes are the rest of a frame whose beginning has left.
+    /// The number of leading bytes that complete a partly written frame.
     open: usize,
-    /// What waited at the last look.
+    /// The size of the backlog at the last check.
     seen: usize,
     strikes: u8,
 }
 
 impl Lag {
-    /// Of a connection that took only `written` bytes of `frames`; the rest has to be pushed first.
+    /// Starts a backlog after only `written` bytes of `frames` were accepted. The caller must push the rest first.
     pub(super) fn after(frames: &[u8], written: usize) -> Lag {
         Lag { open: boundary(frames, 0, written) - written, ..Lag::default() }
     }
 
-    /// Bytes that wait.
+    /// The size of the backlog in bytes.
     pub(super) fn bytes(&self) -> usize {
         self.room_bytes + self.own_bytes
     }
 
-    /// Whether nothing does.
+    /// Whether the backlog is empty.
     pub(super) fn is_empty(&self) -> bool {
         self.segments.is_empty()
     }
 
-    /// Whether it is too much even for a moment. Tiny messages of rooms that take turns cost more in segments than in bytes.
+    /// Whether the backlog exceeds its hard limits. Segments count too, because tiny messages from alternating rooms
+    /// cost more in segments than in bytes.
     pub(super) fn is_over(&self, queue_bytes: usize) -> bool {
         self.room_bytes + self.segments.len() * size_of::<Segment>()
             > behind_max(queue_bytes) + burst_allowance(self.largest_in_rooms)
             || self.own_bytes > OWN_BYTES_MAX.max(queue_bytes) + OWN_LARGE_FRAMES * self.largest_own
     }
 
-    /// To be asked once a second: whether it has been beyond `queue_bytes` for too long without catching up.
+    /// Whether the backlog has exceeded `queue_bytes` for too long without shrinking. Call once a second.
     pub(super) fn stays_behind(&mut self, queue_bytes: usize) -> bool {
         let gained = self.bytes() < self.seen;
         self.seen = self.bytes();
@@ -111,13 +116,13 @@ impl Lag {
         }
     }
 
-    /// Adds what a room said and no log has.
+    /// Adds shared room messages that are in no log.
     pub(super) fn push_shared(&mut self, bytes: Bytes) {
         self.room_bytes += bytes.len();
         self.segments.push_back(Segment::Shared(bytes));
     }
 
-    /// Adds so many bytes of a room's log; whether that made a new cursor.
+    /// Adds a range of a room's log. Returns whether that created a new cursor.
     pub(super) fn push_room(&mut self, stream: StreamId, from: u64, bytes: usize) -> bool {
         self.room_bytes += bytes;
         let to = from + bytes as u64;
@@ -131,7 +136,7 @@ impl Lag {
         true
     }
 
-    /// What has to leave next; `None` if nothing waits, or the log no longer has it.
+    /// The next bytes to write, or `None` if the backlog is empty or the log has discarded them.
     pub(super) fn front<'a>(&'a self, rooms: &'a Rooms) -> Option<&'a [u8]> {
         match self.segments.front()? {
             Segment::Own(bytes) => Some(bytes),
@@ -140,13 +145,13 @@ impl Lag {
         }
     }
 
-    /// The least of `front` that has `bytes` bytes and ends between two frames.
+    /// The shortest prefix of `front` that has at least `bytes` bytes and ends at a frame boundary.
     pub(super) fn front_frames<'a>(&'a self, rooms: &'a Rooms, bytes: usize) -> Option<&'a [u8]> {
         let front = self.front(rooms)?;
         front.get(..boundary(front, self.open, bytes))
     }
 
-    /// So many bytes of `front` have left.
+    /// Removes `written` bytes from the front.
     pub(super) fn advance(&mut self, written: usize, rooms: &mut Rooms) {
         self.open = self.front_frames(rooms, written).map_or(0, |frames| frames.len() - written);
         let (waiting, finished) = match self.segments.front_mut() {
@@ -170,7 +175,7 @@ impl Lag {
         }
     }
 
-    /// Gives up all of it.
+    /// Discards the backlog and releases its cursors.
     pub(super) fn abandon(self, rooms: &mut Rooms) {
         for segment in self.segments {
             if let Segment::Room { stream, .. } = segment {
@@ -190,7 +195,7 @@ fn largest_frame(mut frames: &[u8]) -> usize {
     largest
 }
 
-/// The first place between two frames that is not before `least`; one of them starts at `start`.
+/// The first frame boundary at or after `least`, given that a frame begins at `start`.
 fn boundary(bytes: &[u8], mut start: usize, least: usize) -> usize {
     while start < least {
         let Some(Ok(Some((_, _, length)))) = bytes.get(start..).map(next_frame) else { return bytes.len() };

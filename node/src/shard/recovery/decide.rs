@@ -1,6 +1,7 @@
-//! Whether a session can come back, and from where on in each room.
+//! Decides whether a session can be recovered, and from which position in each room.
 //!
-//! Invariants: pure functions; a return is all or nothing; each way to `recovered: false` has its own reason.
+//! Invariants: the functions are pure, recovery is all or nothing, and each cause of `recovered: false` has its own
+//! reason.
 
 use std::time::Duration;
 
@@ -9,7 +10,7 @@ use mesh::{room::RoomKey, wire::message::Frame};
 use super::{Kind, Positions, Record, place};
 use crate::{metrics::RecoveryResult, shard::room::Manner};
 
-/// A frame of a record's room.
+/// A record or claim read from a record room, with its offset and time.
 #[derive(Clone, Debug)]
 pub(crate) struct Seen {
     pub(crate) n: u64,
@@ -18,16 +19,16 @@ pub(crate) struct Seen {
 }
 
 impl Seen {
-    /// `None` if another version wrote it.
+    /// Decodes a frame. Returns `None` if an incompatible version wrote it.
     pub(crate) fn of(frame: &Frame) -> Option<Seen> {
         Some(Seen { n: frame.n, time_ms: frame.time_ms, record: Record::decode(&frame.payload)? })
     }
 }
 
-/// The record that the claim `mine` is about. `seen` rises by `n`.
+/// Selects the record that the claim at offset `mine` recovers. `stored` is sorted by offset.
 ///
-/// The newest claim wins, whoever made it: this is decided by the order of the room, so all that claim agree. A record counts by
-/// the claim under which it was written: what an earlier holder still wrote afterwards does not.
+/// The newest claim wins. The room's order decides that, so all claimants agree. Records are ranked by the claim under
+/// which they were written, so late writes of an earlier holder are ignored.
 pub(crate) fn choose(seen: &[Seen], mine: u64, window: Duration) -> Result<Record, RecoveryResult> {
     let (claims, records): (Vec<&Seen>, Vec<&Seen>) = seen.iter().partition(|seen| seen.record.kind == Kind::Claim);
     let Some(claim) = claims.iter().find(|claim| claim.n == mine) else { return Err(RecoveryResult::Unknown) };
@@ -47,19 +48,20 @@ pub(crate) fn choose(seen: &[Seen], mine: u64, window: Duration) -> Result<Recor
     }
 }
 
-/// A room to come back to.
+/// How to rejoin one room of a session.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Plan {
     pub(crate) room: RoomKey,
     pub(crate) lineage: u64,
-    /// Where the session entered.
+    /// The offset at which the session joined the room.
     pub(crate) fence: u64,
-    /// What comes after this was missed.
+    /// The client has missed the messages after this offset.
     pub(crate) after: u64,
     pub(crate) manner: Manner,
 }
 
-/// The rooms of a record for a client that is `user` and shows `token`. `own` is the room that it is in without having asked.
+/// Plans the rejoin of each room in a record, for a client with this `user` and recovery `token`. `own` is the user's
+/// room, which the record must contain.
 pub(crate) fn plan(
     namespace: &str,
     record: &Record,
@@ -73,7 +75,7 @@ pub(crate) fn plan(
     if own.is_some_and(|own| record.rooms.iter().all(|room| room.name != own)) {
         return Err(RecoveryResult::Unfenced);
     }
-    // Nothing was sent to a client that has no token.
+    // A client without a token has received no events.
     let positions = match token {
         Some(token) => Positions::of_token(token).ok_or(RecoveryResult::BadToken)?,
         None => Positions::default(),
@@ -81,7 +83,7 @@ pub(crate) fn plan(
     let plan = record.rooms.iter().map(|recorded| {
         let fence = recorded.fence.ok_or(RecoveryResult::Unfenced)?;
         let room = RoomKey::new(namespace, &recorded.name);
-        // What it was sent before it left and came again says nothing about now.
+        // A position from an earlier membership in the room may precede the fence, and is then ignored.
         let after = positions.at(place(&room, fence.lineage)).map_or(fence.n, |n| n.max(fence.n));
         Ok(Plan { room, lineage: fence.lineage, fence: fence.n, after, manner: recorded.manner })
     });

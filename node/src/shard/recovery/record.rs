@@ -1,60 +1,60 @@
-//! What is kept of a session for its return, as the payload of a frame of its room.
+//! The recovery record of a session, stored as the payload of a frame in its record room.
 //!
-//! Invariants: a record is whole, never a change of another one; what a later version adds is passed over.
+//! Invariants: a record is a complete snapshot, never a delta, and fields added by later versions are ignored.
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
 use crate::shard::room::Manner;
 
-/// What a frame of the room is.
+/// The kind of a frame in a record room.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub(crate) enum Kind {
-    /// The session as it is, while it is connected.
+    /// The state of a connected session.
     Live,
-    /// The session as it was when its connection ended.
+    /// The state of the session when its connection was lost.
     Away,
-    /// It was ended on purpose and does not come back.
+    /// The session was ended deliberately and cannot be recovered.
     Ended,
-    /// Somebody wants to be this session.
+    /// A reconnecting client claims the session.
     Claim,
 }
 
-/// Where a session entered a room: everything after it is its own to see.
+/// The position at which a session joined a room. The session is entitled to every message after it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Fence {
     pub(crate) lineage: u64,
     pub(crate) n: u64,
 }
 
-/// A room of a session.
+/// One room in a session's record.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct RecordedRoom {
     pub(crate) name: String,
-    /// `None` = it is on the way in.
+    /// `None` while the join is pending.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) fence: Option<Fence>,
     #[serde(flatten)]
     pub(crate) manner: Manner,
 }
 
-/// See the module.
+/// The stored state of a session, or a claim on it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Record {
     pub(crate) kind: Kind,
-    /// The claim under which the writer is this session; 0 = it began it.
+    /// The offset of the claim under which the writer holds the session, or 0 if the writer started it.
     pub(crate) claim: u64,
-    /// The id clients know it by; empty in a claim.
+    /// The public socket id. Empty in a claim.
     #[serde(default)]
     pub(crate) socket: String,
-    /// The node it is or was connected to.
+    /// The node that the session is or was connected to.
     pub(crate) node: u16,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) user: Option<String>,
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub(crate) rooms: Vec<RecordedRoom>,
-    /// It is in more rooms than a session can come back to.
+    /// Whether the session has too many rooms to be recovered.
     #[serde(default)]
     pub(crate) crowded: bool,
 }
@@ -74,11 +74,11 @@ impl Record {
     }
 
     pub(crate) fn encode(&self) -> Bytes {
-        // Strings and numbers always serialise.
+        // Serializing strings and numbers cannot fail.
         serde_json::to_vec(self).unwrap_or_default().into()
     }
 
-    /// `None` if it is no record: another version wrote it.
+    /// Decodes a record. Returns `None` if an incompatible version wrote it.
     pub(crate) fn decode(bytes: &[u8]) -> Option<Record> {
         serde_json::from_slice(bytes).ok()
     }

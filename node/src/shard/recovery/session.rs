@@ -1,8 +1,9 @@
-//! What a socket has of its own whose client can come back to it.
+//! The in-memory recovery state of a recoverable socket.
 //!
-//! Invariants: a room is written into the record before its slot is asked to let the socket in, and with its fence when it has;
-//! one record is on its way at a time, and it is the newest when it leaves; whoever waits for a record waits for one that has
-//! what he wants in it.
+//! Invariants:
+//! - A room is added to the record before the join is sent to its slot, and its fence is added after the reply.
+//! - At most one record write is in flight, and it carries the newest version at the time it is sent.
+//! - An operation waits for a version of the record that includes its own change.
 
 use std::{fmt, sync::Arc};
 
@@ -18,7 +19,7 @@ use crate::{
     state::{auth::identity::Identity, refusal::Refused},
 };
 
-/// A room the socket is in or on the way into.
+/// A room that the socket has joined or is joining.
 #[derive(Clone, Debug)]
 pub(crate) struct Entered {
     pub(crate) room: RoomId,
@@ -26,35 +27,36 @@ pub(crate) struct Entered {
     pub(crate) manner: Manner,
 }
 
-/// What is kept of a CONNECT until it can be answered.
+/// The data of an admitted CONNECT, retained until the reply can be sent.
 pub(crate) struct Entrance {
     pub(crate) identity: Identity,
     pub(crate) auth: Option<String>,
     pub(crate) greeting: Option<Greeting>,
 }
 
-/// A return that is under way.
+/// The state of a recovery in progress.
 pub(crate) struct Return {
     pub(crate) entrance: Entrance,
-    /// What the socket is called if it does not come back.
+    /// The socket id to use if the recovery fails.
     pub(crate) fresh: ByteString,
     pub(crate) token: Option<String>,
-    /// The lineage and place of our claim.
+    /// The position of this attempt's claim in the record room.
     pub(crate) claim: Option<Fence>,
-    /// How often the record was looked for.
+    /// The number of attempts to read the record.
     pub(crate) tries: u32,
-    /// Rooms that have not answered.
+    /// The number of rooms that have not replied.
     pub(crate) left: usize,
     pub(crate) missed: Vec<(RoomId, Vec<Arc<Frame>>)>,
-    /// What came to its rooms meanwhile.
+    /// Messages that arrived in the session's rooms during the recovery.
     pub(crate) held: Vec<(RoomId, Spoken)>,
     pub(crate) held_bytes: usize,
-    /// Rooms that it may not be in any more.
+    /// Rooms that the client may no longer join, each with the reason.
     pub(crate) removed: Vec<(String, Refused)>,
 }
 
 impl Return {
-    /// Keeps what came to one of its rooms. With more than it may be given it does not come back, and needs none of it.
+    /// Buffers a message that arrived during the recovery. Beyond `MISSED_BYTES_MAX` the recovery will fail, so the
+    /// message is only counted.
     pub(crate) fn hold(&mut self, room: RoomId, spoken: &Spoken) {
         self.held_bytes += spoken.payload.len();
         if self.held_bytes <= MISSED_BYTES_MAX {
@@ -63,37 +65,37 @@ impl Return {
     }
 }
 
-/// How far a session is.
+/// The phase of a recoverable session.
 pub(crate) enum Phase {
-    /// Its first record is on its way; the client is answered when it is written.
+    /// The first record is being written; the CONNECT reply is sent afterwards.
     Opening(Entrance),
-    /// It comes back.
+    /// The session is being recovered.
     Returning(Box<Return>),
-    /// Its client is connected.
+    /// The client is connected.
     Live,
 }
 
-/// See the module.
+/// The recovery state of one socket: its private id, rooms, positions and record version.
 pub(crate) struct Session {
     pub(crate) pid: ByteString,
-    /// The claim under which this socket is the session; 0 = it began it.
+    /// The offset of the claim under which this socket holds the session, or 0 if it started the session.
     pub(crate) claim: u64,
     pub(crate) phase: Phase,
-    /// It came back, at least once.
+    /// Whether the session was recovered at least once.
     pub(crate) recovered: bool,
     pub(crate) positions: Positions,
     pub(crate) rooms: Vec<Entered>,
-    /// It is, or was, in more rooms than it can come back to.
+    /// Whether the session has, or once had, too many rooms to be recovered.
     pub(crate) crowded: bool,
     /// The newest version of the record.
     version: u64,
-    /// The one on its way.
+    /// The version whose write is in flight.
     sent: Option<u64>,
     written: u64,
 }
 
 impl Session {
-    /// A session that nobody has written about.
+    /// Creates a session whose record has not been written.
     pub(crate) fn new(pid: ByteString, phase: Phase) -> Session {
         Session {
             pid,
@@ -109,18 +111,18 @@ impl Session {
         }
     }
 
-    /// Whether its client is connected.
+    /// Whether the client has received its CONNECT reply.
     pub(crate) fn is_live(&self) -> bool {
         matches!(self.phase, Phase::Live)
     }
 
-    /// The record is not what it was; the version that is.
+    /// Marks the record as changed, and returns the new version.
     pub(crate) fn touch(&mut self) -> u64 {
         self.version += 1;
         self.version
     }
 
-    /// Whether the newest record is not written.
+    /// Whether the newest version of the record has not been written yet.
     pub(crate) fn is_unwritten(&self) -> bool {
         self.written < self.version
     }
@@ -130,7 +132,7 @@ impl Session {
         self.version
     }
 
-    /// Whether a record has to leave now; it is taken for sent.
+    /// Returns whether a write must start now, and if so marks it as in flight.
     pub(crate) fn begin_write(&mut self) -> bool {
         let due = self.sent.is_none() && self.written < self.version;
         if due {
@@ -139,7 +141,7 @@ impl Session {
         due
     }
 
-    /// The record that was on its way was written, or not; the version that is.
+    /// Records the result of the write in flight, and returns the newest written version.
     pub(crate) fn end_write(&mut self, is_written: bool) -> u64 {
         if let Some(sent) = self.sent.take().filter(|_| is_written) {
             self.written = sent;
@@ -147,18 +149,18 @@ impl Session {
         self.written
     }
 
-    /// The room, if the socket is in it or on the way.
+    /// The entry for a room that the socket has joined or is joining.
     pub(crate) fn entered(&mut self, room: RoomId) -> Option<&mut Entered> {
         self.rooms.iter_mut().find(|entered| entered.room == room)
     }
 
-    /// The socket is not in a room any more, nor on the way; what it was.
+    /// Removes and returns the entry for a room.
     pub(crate) fn forget(&mut self, room: RoomId) -> Option<Entered> {
         let at = self.rooms.iter().position(|entered| entered.room == room)?;
         Some(self.rooms.swap_remove(at))
     }
 
-    /// The record as it is now.
+    /// Builds the record of the session's current state.
     pub(crate) fn record(&self, kind: Kind, socket: &str, node: u16, user: Option<&str>, rooms: &Rooms) -> Record {
         let recorded = self.rooms.iter().filter_map(|entered| {
             let name = rooms.get(entered.room)?.key.room().to_owned();
@@ -176,7 +178,7 @@ impl Session {
     }
 }
 
-/// What clients show, and what they were given in confidence, is never printed.
+/// Omits the private id and the client's credentials, which are secret.
 impl fmt::Debug for Session {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Session").field("rooms", &self.rooms.len()).finish_non_exhaustive()

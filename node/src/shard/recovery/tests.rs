@@ -1,6 +1,7 @@
-//! Records, tokens and decisions: what is kept reads back, and each way to `recovered: false` is found.
+//! Tests of records, tokens and recovery decisions: encodings round-trip, and every cause of `recovered: false` is
+//! detected.
 //!
-//! Invariant: no test here needs a connection, a clock or the mesh.
+//! No test here needs a connection, a clock or the mesh.
 
 use std::time::Duration;
 
@@ -38,10 +39,10 @@ fn token(positions: &[(&str, u64, u64)]) -> String {
 #[test]
 fn a_token_reads_back_and_equal_positions_are_equal_tokens() {
     let there = token(&[("a", 1, 5), ("b", 1, 1 << 50)]);
-    assert_eq!(there, token(&[("b", 1, 1 << 50), ("a", 1, 5)]), "whatever came first");
+    assert_eq!(there, token(&[("b", 1, 1 << 50), ("a", 1, 5)]), "the order of insertion does not matter");
     let back = Positions::of_token(&there).unwrap();
     assert_eq!(back.at(place(&RoomKey::new("/", "b"), 1)), Some(1 << 50));
-    assert_eq!(back.at(place(&RoomKey::new("/", "b"), 2)), None, "another lineage is another place");
+    assert_eq!(back.at(place(&RoomKey::new("/", "b"), 2)), None, "a position applies to one lineage only");
     assert_eq!(Positions::of_token(&token(&[])), Some(Positions::default()));
     assert!(there.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-_".contains(&byte)), "needs no escapes");
 }
@@ -86,7 +87,7 @@ fn what_an_earlier_holder_still_wrote_does_not_count() {
         seen(1, record(Kind::Live, 0, vec![])),
         seen(2, Record::claim(2)),
         seen(3, record(Kind::Live, 2, vec![fenced("a", 1)])),
-        // The socket that was closed for the claim.
+        // Written by the socket that the claim disconnected.
         seen(4, record(Kind::Away, 0, vec![])),
         seen(5, Record::claim(3)),
     ];
@@ -96,7 +97,7 @@ fn what_an_earlier_holder_still_wrote_does_not_count() {
 #[test]
 fn a_claim_without_a_record_leaves_the_session_as_it_was() {
     let all = [seen(1, record(Kind::Live, 0, vec![])), seen(2, Record::claim(2)), seen(3, Record::claim(3))];
-    assert!(choose(&all, 3, WINDOW).is_ok(), "who claimed it died before its client was told");
+    assert!(choose(&all, 3, WINDOW).is_ok(), "the first claimant failed before its client got a reply");
     assert_eq!(choose(&all[1..], 3, WINDOW), Err(RecoveryResult::Unknown));
 }
 
@@ -118,7 +119,7 @@ fn a_crowded_session_does_not_come_back() {
 #[test]
 fn a_room_goes_on_from_the_token_and_never_from_before_the_fence() {
     let record = record(Kind::Live, 0, vec![fenced("a", 10), fenced("b", 10), fenced("c", 10)]);
-    // b from another time in it, c from another lineage of it.
+    // The position in b is from an earlier membership, and the one in c from another lineage.
     let token = token(&[("a", 7, 15), ("b", 7, 4), ("c", 6, 99), ("left", 7, 3)]);
     let after: Vec<u64> =
         plan("/", &record, Some("ada"), None, Some(&token)).unwrap().iter().map(|plan| plan.after).collect();
@@ -165,5 +166,5 @@ fn a_client_asks_in_its_auth_where_the_namespace_lets_it() {
     assert_eq!(Wish::of(Recovery::Always, Some(r#"{"pid":"short"}"#)), Some(Wish::Begin));
     let odd = format!(r#"{{"pid":"{pid}","offset":7}}"#);
     let unreadable = Some(Wish::Return { pid, token: Some(String::new()) });
-    assert_eq!(Wish::of(Recovery::Always, Some(&odd)), unreadable, "no token of ours, and not none");
+    assert_eq!(Wish::of(Recovery::Always, Some(&odd)), unreadable, "an invalid token differs from a missing one");
 }

@@ -1,11 +1,16 @@
-//! How far a client has got in each of its rooms, as the string that every event of a recoverable session ends with.
+//! The recovery token: a client's position in each of its rooms, appended to every event of a recoverable session.
+//! Socket.IO calls it the offset.
 //!
-//! Invariants: a token is absolute, so that nobody has to remember what was sent; rooms in which nothing was sent since the
-//! session joined are not in it; sessions that are equally far in equal rooms have equal tokens. Reading is total, and a token
-//! that somebody made up harms only himself: positions are held against what the record says (`decide`).
+//! Invariants:
+//! - A token is absolute, so the server need not remember what it sent.
+//! - It omits rooms in which nothing was sent since the session joined.
+//! - Sessions at the same positions in the same rooms have equal tokens.
+//! - Parsing accepts any input without panicking. A forged token harms only its sender, because positions are checked
+//!   against the record.
 //!
-//! Layout, in URL-safe base64: `version u8 | (place u64, n varint)* | check u16`; big-endian, `n` in groups of seven bits, the
-//! lowest first. A place is a hash of a room and its lineage: a position in another lineage is another place.
+//! Layout, in URL-safe base64: `version u8 | (room_hash u64, n varint)* | check u16`. Integers are big-endian; the
+//! offset `n` is in groups of seven bits, lowest first. The hash covers the room and its lineage, so a position from
+//! another lineage never matches.
 
 use base64::{Engine as _, engine::general_purpose::URL_SAFE_NO_PAD};
 use mesh::room::RoomKey;
@@ -15,20 +20,20 @@ use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 use super::ROOMS_MAX;
 
 const VERSION: u8 = 1;
-/// Longest text that is looked at: a place and the longest number for each room.
+/// The longest token that is parsed: a room hash and the longest varint for each room.
 const TEXT_MAX: usize = (3 + ROOMS_MAX * (8 + 10)) * 4 / 3 + 4;
 
-/// A room in one of its lineages.
+/// Hashes a room with a lineage, to identify it in a token.
 pub(crate) fn place(room: &RoomKey, lineage: u64) -> u64 {
     xxh3_64_with_seed(room.as_bytes(), lineage)
 }
 
-/// See the module. Rises by place.
+/// A session's last delivered offset in each room, sorted by room hash.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub(crate) struct Positions(SmallVec<[(u64, u64); 2]>);
 
 impl Positions {
-    /// Everything up to `n` was sent there.
+    /// Records that everything up to offset `n` was sent in a room.
     pub(crate) fn advance(&mut self, place: u64, n: u64) {
         match self.0.binary_search_by_key(&place, |(place, _)| *place) {
             Ok(at) => self.0[at].1 = self.0[at].1.max(n),
@@ -36,22 +41,22 @@ impl Positions {
         }
     }
 
-    /// As far as `other` is, in the same rooms.
+    /// Replaces these positions with those of `other`.
     pub(crate) fn go_to(&mut self, other: &Positions) {
         self.0.clone_from(&other.0);
     }
 
-    /// The place is none of the session's any more.
+    /// Removes the position in a room.
     pub(crate) fn forget(&mut self, place: u64) {
         self.0.retain(|(other, _)| *other != place);
     }
 
-    /// How far the session is there; `None` = nothing was sent since it joined.
+    /// The offset in a room, or `None` if nothing was sent there since the session joined.
     pub(crate) fn at(&self, place: u64) -> Option<u64> {
         self.0.binary_search_by_key(&place, |(place, _)| *place).ok().map(|at| self.0[at].1)
     }
 
-    /// The token; it needs no escapes.
+    /// Encodes the positions as a token, which needs no JSON escapes.
     pub(crate) fn to_token(&self) -> String {
         let mut bytes: SmallVec<[u8; 64]> = SmallVec::new();
         bytes.push(VERSION);
@@ -59,7 +64,7 @@ impl Positions {
             bytes.extend_from_slice(&place.to_be_bytes());
             let mut rest = *n;
             while rest >= 0x80 {
-                // The lowest seven bits, and that more follow.
+                // The lowest seven bits, with the continuation bit set.
                 bytes.push((rest & 0x7f) as u8 | 0x80);
                 rest >>= 7;
             }
@@ -70,7 +75,7 @@ impl Positions {
         URL_SAFE_NO_PAD.encode(&bytes)
     }
 
-    /// What a token says; `None` if it is none of ours.
+    /// Parses a token. Returns `None` if it is malformed.
     pub(crate) fn of_token(token: &str) -> Option<Positions> {
         if token.len() > TEXT_MAX {
             return None;

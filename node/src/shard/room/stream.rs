@@ -1,12 +1,12 @@
-//! What a room says, once for all members that get the same bytes, and how far each was given it.
+//! A room's output, stored once for all members with the same encoding, and each member's position in it.
 //!
 //! Invariants:
-//! - a stream's bytes are frames as its members' clients read them, in the order of the room;
-//! - members are served in rounds, and each is given all that was said since its last time: what comes while a round is
-//!   under way reaches those who are still to come at once, and the others in the next;
-//! - a round that leaves nobody behind is followed by one in the other direction: the sockets that were written to last are still
-//!   in the processor's cache, and nobody is always last. Otherwise the direction stays, so that nobody waits two rounds;
-//! - a new member is as far as the stream is: it is given nothing of before.
+//! - A stream holds WebSocket frames in its members' encoding, in room order.
+//! - Members are served in rounds, and each gets everything since it was last served. A frame appended during a round
+//!   reaches the remaining members in that round, and the others in the next.
+//! - After a round that brings every member up to date, the direction reverses: the sockets written last are still in
+//!   the CPU cache, and no member is always last. Otherwise the direction stays, so that no member waits two rounds.
+//! - A new member starts at the end of the stream, and gets no earlier frames.
 
 use std::ops::Range;
 
@@ -20,29 +20,30 @@ use serde::{Deserialize, Serialize};
 use super::RoomId;
 use crate::util::conn_key::ConnKey;
 
-/// Capacity that a log keeps while everybody has everything.
+/// The capacity that an empty log retains.
 const BYTES_KEPT: usize = 16 * 1024;
 
-/// So many are looked through instead of up: a round reads them anyway, and their index is out of the processor's cache.
+/// Up to this many members, a linear search beats a hash lookup: a round reads the entries anyway, while the hash index
+/// is not in the CPU cache.
 const FEW_MEMBERS: usize = 16;
 
-/// How a socket is in a room.
+/// The options with which a socket joined a room.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub(crate) struct Manner {
-    /// It shows itself there, and is told who else does.
+    /// The socket is listed in the room's presence, and receives presence notices.
     pub(crate) present: bool,
-    /// Its client asked for it.
+    /// The client requested the join, rather than the handler.
     pub(crate) asked: bool,
-    /// Each of its events has its position in front of it.
+    /// Each event is preceded by a `room:position` notice.
     pub(crate) positions: bool,
 }
 
-/// How members are written to: those of one form get the same bytes.
+/// The wire format of a member. Members with the same encoding receive identical bytes.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 pub(crate) struct Form {
     pub(crate) parser: Parser,
-    /// Each event has its position in front of it.
+    /// Each event is preceded by a `room:position` notice.
     pub(crate) positions: bool,
 }
 
@@ -52,52 +53,52 @@ impl From<Parser> for Form {
     }
 }
 
-/// What a room says to those of its members that have one form.
+/// Identifies the stream of one room for one encoding.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct StreamId {
     pub(crate) room: RoomId,
     pub(crate) form: Form,
 }
 
-/// Part of a log that some names must not get.
+/// A byte range of a log that the sockets and rooms in `except` must not receive.
 #[derive(Debug)]
 pub(crate) struct Skip {
     pub(crate) except: Vec<ByteString>,
     pub(crate) bytes: Range<u64>,
 }
 
-/// Members whose events end with how far each has got, and what they are told this turn.
+/// A room's recoverable members, and their messages for this turn.
 #[derive(Debug, Default)]
 pub(super) struct Marked {
-    /// Each with whether its events have their position in front of them.
+    /// Each member, with whether it gets position notices.
     pub(super) members: IndexMap<ConnKey, bool>,
     pub(super) turn: Vec<Spoken>,
 }
 
-/// How a frame is said.
+/// How a frame is delivered to a room's members.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Saying<'a> {
-    /// Its place in the room; `None` = it has none.
+    /// The message's position in the room, or `None` if it is unordered.
     pub(crate) at: Option<Stamp>,
-    /// Names that must not get it.
+    /// The socket ids and rooms that must not receive the frame.
     pub(crate) except: &'a [ByteString],
-    /// A member whose queue is full misses it (`mesh.md` (i)).
+    /// Whether the frame is dropped for a member whose queue is full.
     pub(crate) volatile: bool,
 }
 
-/// What marked members get at the end of this turn.
+/// A message queued for recoverable members until the end of the turn.
 #[derive(Clone, Debug)]
 pub(crate) struct Spoken {
-    /// Its place in the room; `None` = it has none.
+    /// The message's position in the room, or `None` if it is unordered.
     pub(crate) at: Option<Stamp>,
     pub(crate) payload: Bytes,
-    /// Names that must not get it.
+    /// The socket ids and rooms that must not receive the message.
     pub(crate) except: Vec<ByteString>,
-    /// As [`Saying::volatile`].
+    /// Whether the message is dropped for a member whose queue is full.
     pub(crate) volatile: bool,
 }
 
-/// Bytes that somebody has not been given yet; positions count all that the stream ever said.
+/// The bytes that some member still needs. Positions count all bytes ever appended to the stream.
 #[derive(Debug, Default)]
 pub(crate) struct Log {
     start: u64,
@@ -105,12 +106,12 @@ pub(crate) struct Log {
 }
 
 impl Log {
-    /// The position behind the last byte.
+    /// The position after the last byte.
     pub(crate) fn end(&self) -> u64 {
         self.start + self.bytes.len() as u64
     }
 
-    /// The bytes of this stretch; `None` if the log no longer goes back that far.
+    /// The bytes in this range, or `None` if they were already discarded.
     pub(crate) fn get(&self, stretch: Range<u64>) -> Option<&[u8]> {
         let at = |position: u64| usize::try_from(position.checked_sub(self.start)?).ok();
         self.bytes.get(at(stretch.start)?..at(stretch.end)?)
@@ -126,36 +127,37 @@ impl Log {
     }
 }
 
-/// One stream of a room.
+/// The members of a room that share one encoding, and the log that they are served from.
 #[derive(Debug, Default)]
 pub(crate) struct Stream {
-    /// Each with the position up to which it was given everything, by a write or by a cursor.
+    /// Each member, with the position up to which it was served, by a write or by a cursor.
     members: IndexMap<ConnKey, u64>,
-    /// Where the round is: members from here on are still to come, or those before it if it goes `backwards`.
+    /// The round's index into `members`. Members from here on are still to be served, or those before it if
+    /// `backwards`.
     hand: usize,
     backwards: bool,
-    /// Everybody was given everything up to here.
+    /// All members have been served up to this position.
     given: u64,
     log: Log,
     skips: Vec<Skip>,
-    /// The frames of the log that a member may miss.
+    /// The byte ranges of the volatile frames in the log.
     volatile: Vec<Range<u64>>,
-    /// Frames that no member was given yet.
+    /// The number of frames appended since the log was last lent.
     frames: u64,
     pub(super) cursors: usize,
     /// The largest message since the log was last empty.
     largest: usize,
-    /// It waits to be served.
+    /// Whether the stream is in the queue of streams to serve.
     queued: bool,
 }
 
 impl Stream {
-    /// Its members.
+    /// The stream's members.
     pub(super) fn members(&self) -> impl Iterator<Item = &ConnKey> {
         self.members.keys()
     }
 
-    /// Whether a connection is among them.
+    /// Whether a connection is a member.
     pub(crate) fn contains(&self, member: &ConnKey) -> bool {
         if self.members.len() <= FEW_MEMBERS {
             return self.members().any(|other| other == member);
@@ -163,24 +165,24 @@ impl Stream {
         self.members.contains_key(member)
     }
 
-    /// Whether nobody reads it.
+    /// Whether the stream has neither members nor cursors.
     pub(super) fn is_unused(&self) -> bool {
         self.members.is_empty() && self.cursors == 0
     }
 
-    /// Takes in a member; whether it is new.
+    /// Adds a member, and returns whether it is new.
     pub(super) fn insert(&mut self, member: ConnKey) -> bool {
         let Entry::Vacant(place) = self.members.entry(member) else { return false };
         place.insert(self.log.end());
         true
     }
 
-    /// Lets a member go; whether it was in. What it was not given yet is lost to it.
+    /// Removes a member, and returns whether it was one. It does not get the frames still pending for it.
     pub(super) fn remove(&mut self, member: &ConnKey) -> bool {
         self.members.swap_remove(member).is_some()
     }
 
-    /// Adds a frame if there are members; whether the stream has to be queued to be served.
+    /// Appends a frame if there are members. Returns whether the caller must queue the stream to be served.
     pub(super) fn say(&mut self, payload: &[u8], Saying { except, volatile, .. }: Saying<'_>) -> bool {
         if self.members.is_empty() {
             return false;
@@ -198,32 +200,33 @@ impl Stream {
         !std::mem::replace(&mut self.queued, true)
     }
 
-    /// Bytes that some member was not given.
+    /// The number of bytes that at least one member has not been sent.
     pub(super) fn waits_with(&self) -> u64 {
         self.log.end() - self.given
     }
 
-    /// What some members must not get.
+    /// The ranges of the log that exclude some members.
     pub(crate) fn skips(&self) -> &[Skip] {
         &self.skips
     }
 
-    /// What a member whose queue is full does not get.
+    /// The ranges of the log that a member with a full queue skips.
     pub(crate) fn volatile(&self) -> &[Range<u64>] {
         &self.volatile
     }
 
-    /// The bytes of this stretch, for a cursor.
+    /// The bytes in this range, for a cursor.
     pub(super) fn read(&self, stretch: Range<u64>) -> Option<&[u8]> {
         self.log.get(stretch)
     }
 
-    /// Lends its log for members to be served from, and how many deliveries nobody has counted yet.
+    /// Lends the log for serving members, with the number of deliveries not counted yet.
     pub(super) fn lend(&mut self) -> (Log, u64) {
         (std::mem::take(&mut self.log), std::mem::take(&mut self.frames) * self.members.len() as u64)
     }
 
-    /// The next member of the round that is not as far as `end`, and how far it is; it counts as served. `None` ends the round.
+    /// Marks the round's next member that is behind `end` as served, and returns it with its previous position. `None`
+    /// ends the round.
     pub(super) fn next(&mut self, end: u64) -> Option<(ConnKey, u64)> {
         loop {
             let at = if self.backwards { self.hand.min(self.members.len()).checked_sub(1)? } else { self.hand };
@@ -236,21 +239,21 @@ impl Stream {
         }
     }
 
-    /// How far one member is if that is not as far as `end`; it counts as served.
+    /// Marks one member as served, and returns its previous position if it was behind `end`.
     pub(super) fn take(&mut self, member: &ConnKey, end: u64) -> Option<u64> {
         let given = self.members.get_mut(member)?;
         let from = std::mem::replace(given, end);
         (from < end).then_some(from)
     }
 
-    /// Takes the log back, which so many new cursors need.
+    /// Takes back the lent log, and registers the new cursors into it.
     pub(super) fn give_back(&mut self, log: Log, new_cursors: usize) {
         self.log = log;
         self.cursors += new_cursors;
     }
 
-    /// Begins the next round, and forgets what nobody needs; a cursor further behind than `log_bytes_max`, plus the
-    /// allowance for large messages, may lose its bytes.
+    /// Starts the next round and discards the bytes that are no longer needed. A cursor that lags by more than
+    /// `log_bytes_max`, plus the allowance for large messages, may lose its bytes.
     pub(super) fn end_round(&mut self, log_bytes_max: usize) {
         let log_bytes_max = log_bytes_max + burst_allowance(self.largest);
         let end = self.log.end();
@@ -262,12 +265,12 @@ impl Stream {
         if self.cursors == 0 {
             self.log.forget_before(self.given);
         } else if self.log.bytes.len() > 2 * log_bytes_max {
-            // In lumps: moving the rest down costs as much as it frees.
+            // Discard in large chunks, because the remaining bytes have to be moved each time.
             self.log.forget_before(self.given.min(end - log_bytes_max as u64));
         }
     }
 
-    /// One cursor less.
+    /// Releases one cursor into the log.
     pub(super) fn release(&mut self) {
         self.cursors = self.cursors.saturating_sub(1);
         if self.cursors == 0 {
@@ -275,7 +278,7 @@ impl Stream {
         }
     }
 
-    /// It was taken from the queue; whether it has to go back.
+    /// Called after the stream was dequeued. Returns whether it must be queued again.
     pub(super) fn requeue(&mut self) -> bool {
         self.queued = self.waits_with() > 0;
         self.queued

@@ -1,6 +1,6 @@
-//! Streams, rounds and logs of rooms.
+//! Tests of the streams, rounds and logs of rooms.
 //!
-//! Invariant: members are only names here, nothing is written to anybody.
+//! Members are only keys here; nothing is written to a connection.
 
 use protocol::socketio::{Args, Packet};
 
@@ -38,7 +38,7 @@ fn append(rooms: &mut Rooms, id: RoomId, payload: &'static [u8], except: &[ByteS
     rooms.append(id, &Bytes::from_static(payload), but(except), nowhere).unwrap();
 }
 
-/// Serves up to `most` members; who they are, and what each gets.
+/// Serves up to `most` members, and returns each with the bytes that it gets.
 fn serve(rooms: &mut Rooms, id: StreamId, most: usize) -> Vec<(u32, String)> {
     let Some((log, _)) = rooms.lend(id) else { return Vec::new() };
     let mut served = Vec::new();
@@ -51,14 +51,14 @@ fn serve(rooms: &mut Rooms, id: StreamId, most: usize) -> Vec<(u32, String)> {
     served
 }
 
-/// Serves everybody; this many of them are behind from now on.
+/// Serves all members, and registers `cursors` new cursors as if that many lagged.
 fn end(rooms: &mut Rooms, id: StreamId, cursors: usize) {
     let (log, _) = rooms.lend(id).unwrap();
     while rooms.next_member(id, log.end()).is_some() {}
     rooms.give_back(id, log, cursors, true);
 }
 
-/// What a stream has for members, and for how many deliveries that counts.
+/// A stream's pending bytes, and the number of deliveries that they count as.
 fn said(rooms: &mut Rooms, id: StreamId) -> Option<(Vec<u8>, u64)> {
     let (log, deliveries) = rooms.lend(id)?;
     let bytes = log.get(0..log.end()).unwrap().to_vec();
@@ -75,7 +75,7 @@ fn forget(rooms: &mut Rooms, id: RoomId, index: u32) {
     rooms.remove_if_unused(id);
 }
 
-/// The notice of a position.
+/// Builds a stand-in for a position notice.
 fn nowhere(room: &RoomKey) -> Bytes {
     frames(&[event(&format!("[\"at\",{:?}]", room.room()))], Parser::Json).into()
 }
@@ -136,16 +136,20 @@ fn what_is_said_during_a_round_reaches_those_still_to_come_at_once_and_the_other
     assert_eq!(serve(&mut rooms, json(id), 2), served(&[(0, "a"), (1, "a")]));
     append(&mut rooms, id, b"b", &[]);
     rooms.served(json(id));
-    assert_eq!((rooms.next_behind(), rooms.next_behind()), (Some(json(id)), None), "it is queued once");
-    assert!(rooms.get_mut(id).unwrap().insert(member(9), Form::default()), "whoever comes now gets nothing of it");
+    assert_eq!((rooms.next_behind(), rooms.next_behind()), (Some(json(id)), None), "the stream is queued once");
+    assert!(rooms.get_mut(id).unwrap().insert(member(9), Form::default()), "a new member gets no earlier frames");
     assert_eq!(serve(&mut rooms, json(id), 9), served(&[(2, "ab"), (3, "ab")]));
     append(&mut rooms, id, b"c", &[]);
-    // The last member takes the place of one who leaves.
+    // The last member moves into the index of the removed one.
     forget(&mut rooms, id, 0);
     assert_eq!(serve(&mut rooms, json(id), 2), served(&[(9, "c"), (1, "bc")]));
     forget(&mut rooms, id, 9);
     assert_eq!(serve(&mut rooms, json(id), 9), served(&[(2, "c")]));
-    assert_eq!(serve(&mut rooms, json(id), 9), served(&[(3, "c")]), "it took a place that was served already");
+    assert_eq!(
+        serve(&mut rooms, json(id), 9),
+        served(&[(3, "c")]),
+        "the member moved to an index that was already served"
+    );
     rooms.served(json(id));
     assert!(!rooms.are_behind() && serve(&mut rooms, json(id), 9).is_empty());
 }
@@ -161,10 +165,10 @@ fn a_round_begins_where_the_last_one_ended_unless_somebody_still_waits() {
     assert_eq!(say(&mut rooms, 9), [0, 1, 2, 3]);
     assert_eq!(say(&mut rooms, 2), [3, 2]);
     assert_eq!(say(&mut rooms, 9), [1, 0]);
-    assert_eq!(say(&mut rooms, 1), [3], "it has waited longest");
+    assert_eq!(say(&mut rooms, 1), [3], "this member has waited longest");
     forget(&mut rooms, id, 3);
     forget(&mut rooms, id, 2);
-    assert_eq!(say(&mut rooms, 9), [1, 0], "whoever leaves takes nobody's turn along");
+    assert_eq!(say(&mut rooms, 9), [1, 0], "removing members does not skip the others");
     assert_eq!(say(&mut rooms, 9), [0, 1]);
 }
 
@@ -205,11 +209,11 @@ fn a_stream_without_members_costs_nothing() {
     let id = room(&mut rooms, &[Parser::MsgPack]);
     let payload: Bytes = frames(&[event(r#"["e"]"#)], Parser::Json).into();
     rooms.append(id, &payload, Saying::default(), nowhere).unwrap();
-    assert!(said(&mut rooms, json(id)).is_none(), "nobody reads JSON");
+    assert!(said(&mut rooms, json(id)).is_none(), "no member uses JSON");
     end(&mut rooms, msgpack(id), 1);
     assert!(rooms.get_mut(id).unwrap().insert(member(7), Form::default()));
     forget(&mut rooms, id, 0);
-    assert!(rooms.log(msgpack(id), 0, 4).is_some(), "somebody still reads the log");
+    assert!(rooms.log(msgpack(id), 0, 4).is_some(), "a cursor still needs the log");
     rooms.append(id, &payload, Saying::default(), nowhere).unwrap();
     assert!(said(&mut rooms, msgpack(id)).is_none(), "no member is left");
     rooms.release(msgpack(id));
@@ -234,8 +238,8 @@ fn events_follow_their_position_for_those_who_asked_until_they_leave() {
     let positions = Form { positions: true, ..Form::default() };
     let room = rooms.get_mut(id).unwrap();
     assert!(room.insert(member(1), Form::default()) && room.insert(member(2), Form::default()));
-    assert!(!room.insert(member(2), positions), "it was there before");
-    assert!(!room.insert(member(2), Form::default()), "a program takes it in once more");
+    assert!(!room.insert(member(2), positions), "it was already a member");
+    assert!(!room.insert(member(2), Form::default()), "a second join keeps the positions");
     assert_eq!((room.members().count(), room.forms().len()), (2, 2));
     let payload = frames(&[event(r#"["e",1]"#)], Parser::Json).into();
     rooms.append(id, &payload, Saying { at: Some(Stamp { lineage: 10, n: 7 }), ..Saying::default() }, nowhere).unwrap();
@@ -247,10 +251,14 @@ fn events_follow_their_position_for_those_who_asked_until_they_leave() {
     assert_eq!(
         said(&mut rooms, positioned).unwrap().0,
         [&placed.repeat(2), &payload[..]].concat(),
-        "a notice has none"
+        "a notice has no position"
     );
     let place = placed.len() as u64;
-    assert_eq!(skips(&rooms, positioned), [(place, 2 * place)], "who must not get an event does not get its position");
+    assert_eq!(
+        skips(&rooms, positioned),
+        [(place, 2 * place)],
+        "an excluded member does not get the position notice either"
+    );
     let room = rooms.get_mut(id).unwrap();
     assert!(room.remove(&member(2)) && room.insert(member(2), Form::default()));
     assert_eq!(room.forms().len(), 1);

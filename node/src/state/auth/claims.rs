@@ -25,23 +25,23 @@ pub(crate) struct Claims {
     /// The user: the value of `auth.jwt.user_claim`.
     #[serde(skip)]
     pub(crate) sub: String,
-    /// It is good until then.
+    /// The expiry time.
     pub(crate) exp: Seconds,
-    /// And from then on.
+    /// The time before which the token is not valid.
     pub(crate) nbf: Option<Seconds>,
-    /// When it was issued.
+    /// The time at which the token was issued.
     pub(crate) iat: Option<Seconds>,
-    /// Whom it is meant for.
+    /// The audiences that the token is intended for.
     pub(crate) aud: Option<Audience>,
-    /// Who issued it.
+    /// The token's issuer.
     pub(crate) iss: Option<String>,
-    /// Its own name.
+    /// The token's unique id.
     pub(crate) jti: Option<Name>,
-    /// What others are shown next to the user.
+    /// Public user information that other clients see.
     pub(crate) info: Option<Box<RawValue>>,
-    /// Rooms that its client is taken into.
+    /// The rooms that the client joins automatically on connecting.
     pub(crate) rooms: Option<Vec<Name>>,
-    /// What its client may, besides what everybody may.
+    /// Permissions granted in addition to those of the configuration.
     pub(crate) caps: Option<Vec<Capability>>,
 }
 
@@ -53,11 +53,15 @@ impl<'de> Deserialize<'de> for Seconds {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Seconds, D::Error> {
         let number = Number::deserialize(deserializer)?;
         let fraction = || Duration::try_from_secs_f64(number.as_f64()?).ok().map(|time| time.as_secs());
-        number.as_u64().or_else(fraction).map(Seconds).ok_or_else(|| D::Error::custom("a time that there never is"))
+        number
+            .as_u64()
+            .or_else(fraction)
+            .map(Seconds)
+            .ok_or_else(|| D::Error::custom("the time is negative or out of range"))
     }
 }
 
-/// `aud`: one or several.
+/// The `aud` claim: one audience or a list.
 #[derive(Debug, Deserialize)]
 #[serde(untagged)]
 pub(crate) enum Audience {
@@ -74,7 +78,7 @@ impl Audience {
     }
 }
 
-/// Finds the claim of this name, which holds the user.
+/// A serde visitor that extracts the user from the claim with this name.
 struct UserClaim<'a>(&'a str);
 
 impl<'de> Visitor<'de> for UserClaim<'_> {
@@ -111,7 +115,8 @@ impl Claims {
         Err(BadToken::Claims(format!("{user_claim}: {why}").into()))
     }
 
-    /// Checks the claims at this time. Expiry is reported only if nothing else is wrong, since then a new token helps.
+    /// Validates the claims at the time `now_ms`. Expiry is reported only if nothing else is wrong, because only then
+    /// would a new token help.
     pub(super) fn judge(&self, wanted: &Jwt, now_ms: u64) -> Result<(), BadToken> {
         let now = now_ms / 1_000;
         let for_us = match &self.aud {

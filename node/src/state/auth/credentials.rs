@@ -11,7 +11,7 @@ use crate::{
     },
 };
 
-/// The token in the first of these places that has one.
+/// Returns the first token found in `auth.token`, the `Authorization` header, the query or a cookie.
 ///
 /// # Errors
 /// `auth.token` is not a string.
@@ -27,7 +27,7 @@ pub(super) fn token_of(client: &Handshake<'_>, settings: &Auth) -> Result<Option
     Ok(in_auth.as_deref().and_then(present).or_else(in_header).or_else(in_query).or_else(in_cookie))
 }
 
-/// A token without surrounding white space, a cookie's quotes, or a `Bearer` prefix.
+/// Strips surrounding white space, a cookie's quotes and a `Bearer` prefix from a token.
 pub(crate) fn bare(text: &str) -> &str {
     let text = text.trim_matches(|c: char| c.is_whitespace() || c == '"' || c == '\u{feff}');
     after_bearer(text).unwrap_or(text)
@@ -39,7 +39,7 @@ fn in_auth(auth: &str) -> Result<Option<String>, Refused> {
     struct Fields {
         token: Option<String>,
     }
-    let wrong = |_| Refused::new(Code::Unauthorized, "token invalid: auth.token has to be one text");
+    let wrong = |_| Refused::new(Code::Unauthorized, "token invalid: auth.token must be a string");
     serde_json::from_str(auth).map(|Fields { token }| token).map_err(wrong)
 }
 

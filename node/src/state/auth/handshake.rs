@@ -15,26 +15,28 @@ use crate::{
     util::query::ENGINE_PARAMETERS,
 };
 
-/// A client that wants to enter a namespace.
+/// The data of a client that connects to a namespace.
 #[derive(Clone, Copy)]
 pub struct Handshake<'a> {
     /// The namespace, `/` or `/name`.
     pub namespace: &'a str,
-    /// The id that its socket will have, unless it comes back to one that it had.
+    /// The id that the client's socket will have, unless it recovers an earlier session.
     pub socket: &'a str,
-    /// The JSON object the client sent along (`auth` of the client library), as text.
+    /// The JSON text of the object that the client sent (the `auth` option of the client library).
     pub auth: Option<&'a str>,
-    /// Where it comes from: the peer of its first connection, or what a trusted proxy says (`server.trusted_proxies`).
+    /// The client's address: the peer of its first TCP connection, or the address that a trusted proxy reports
+    /// (`server.trusted_proxies`).
     pub address: IpAddr,
     pub(crate) headers: &'a Headers,
     pub(crate) gate: &'a Gate,
 }
 
 impl<'a> Handshake<'a> {
-    /// Who `[auth]` takes it for: the user whom its token names, or nobody in particular.
+    /// Authenticates the client as `[auth]` configures. Returns the user that its token names, or an anonymous
+    /// identity.
     ///
     /// # Errors
-    /// Its token is bad, or it has none and needs one: `unauthorized`, with the reason.
+    /// `unauthorized`, with the reason, if the token is invalid or a required token is missing.
     pub fn identity(&self) -> Result<Identity, Refused> {
         self.gate.identify(self)?.map_or_else(|| self.gate.without_token(), Ok)
     }
@@ -46,13 +48,15 @@ impl<'a> Handshake<'a> {
         self.headers.lines(name).next()
     }
 
-    /// A cookie of that request; `cookie` must be among the headers that are named.
+    /// A cookie of the request that opened the connection. [`Handler::headers`](super::Handler::headers) must name
+    /// `cookie`.
     pub fn cookie(&self, name: &str) -> Option<&'a str> {
         let pairs = self.headers.lines(header::COOKIE.as_str()).flat_map(|line| line.split(';'));
         pairs.filter_map(|pair| pair.trim().split_once('=')).find(|(key, _)| *key == name).map(|(_, value)| value)
     }
 
-    /// The decoded query parameters of that request, in their order, without those of Engine.IO itself.
+    /// The decoded query parameters of the request that opened the connection, in order, without those of Engine.IO
+    /// itself.
     pub fn query(&self) -> Vec<(String, String)> {
         // Any text can be read as a list of string pairs.
         serde_urlencoded::from_str(self.headers.query()).unwrap_or_default()
@@ -79,13 +83,13 @@ impl SavedHandshake {
         }
     }
 
-    /// The memory that the copy holds.
+    /// The bytes of headers and `auth` that the copy holds.
     pub(crate) fn bytes(&self) -> usize {
         let headers: usize = self.headers.0.iter().flatten().map(|line| line.text.len()).sum();
         headers + self.auth.as_ref().map_or(0, String::len)
     }
 
-    /// The handshake again.
+    /// Borrows the copy as a `Handshake`.
     pub(crate) fn restore<'a>(&'a self, gate: &'a Gate) -> Handshake<'a> {
         let SavedHandshake { namespace, socket, auth, address, headers } = self;
         Handshake { namespace, socket, auth: auth.as_deref(), address: *address, headers, gate }
@@ -98,7 +102,7 @@ impl fmt::Debug for Handshake<'_> {
     }
 }
 
-/// What is kept of the request that opened a connection; nothing, if the program wants nothing.
+/// The retained headers and query of the request that opened a connection. Allocates nothing if there are none.
 #[derive(Clone, Default)]
 pub(crate) struct Headers(Option<Box<[Line]>>);
 

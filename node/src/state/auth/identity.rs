@@ -1,6 +1,6 @@
-//! Who a client is.
+//! The identity of a socket's client.
 //!
-//! Invariant: an anonymous socket has no identity at all, which is what thousands of them cost.
+//! Invariant: an anonymous socket stores no `Identity`, so it needs no memory for one.
 
 use std::sync::Arc;
 
@@ -9,43 +9,45 @@ use serde_json::value::RawValue;
 
 use crate::policy::{Capability, USER_ROOM};
 
-/// Bytes of `info` that others are shown: it travels with every notice. What is longer is kept, and shown to nobody.
+/// Maximum size of the `info` that other clients see, since every presence notice carries it. A larger one is stored
+/// but not shown.
 pub const INFO_BYTES_MAX: usize = 1_024;
 
-/// What is known about the client of a socket. The default is an anonymous one.
+/// The user and metadata of a socket's client. The default is anonymous.
 #[derive(Clone, Debug, Default)]
 pub struct Identity {
     pub(crate) user: Option<ByteString>,
     pub(crate) info: Option<Box<RawValue>>,
-    /// What is kept for the program, and shown to nobody.
+    /// Application data, which is never shown to clients.
     pub(crate) data: Option<Box<RawValue>>,
-    /// What its token says besides; `None` = it showed none.
+    /// The other claims of the client's token, or `None` if it sent no token.
     pub(crate) grant: Option<Arc<Grant>>,
-    /// Unix seconds at which the session ends that it showed in place of a token, or beside one.
+    /// The end, in Unix seconds, of the application session that the client presented instead of, or in addition to, a
+    /// token.
     pub(crate) until: Option<u64>,
 }
 
-/// What a token grants its client, besides a name.
+/// The claims of a token other than the user name.
 #[derive(Debug)]
 pub(crate) struct Grant {
-    /// Unix seconds from which on it counts for nothing.
+    /// The token's expiry in Unix seconds.
     pub(crate) expires_at: u64,
-    /// Unix seconds; `None` = it does not say.
+    /// When the token was issued, in Unix seconds, if it has that claim.
     pub(crate) issued_at: Option<u64>,
-    /// The token's own name.
+    /// The token's unique id.
     pub(crate) token: Option<String>,
-    /// Rooms that the client is taken into.
+    /// The rooms that the client joins automatically.
     pub(crate) rooms: Box<[String]>,
     pub(crate) capabilities: Box<[Capability]>,
 }
 
 impl Identity {
-    /// A user of this name: the same person, whatever the number of its sockets.
+    /// Creates the identity of a named user. All sockets with the same name belong to the same user.
     pub fn user(name: impl Into<ByteString>) -> Identity {
         Identity { user: Some(name.into()), ..Identity::default() }
     }
 
-    /// With something that others are shown next to the user.
+    /// Adds public metadata, which other clients see next to the user name.
     #[must_use]
     pub fn with_info(self, info: Box<RawValue>) -> Identity {
         Identity { info: Some(info), ..self }
@@ -57,12 +59,12 @@ impl Identity {
         Identity { data: Some(data), ..self }
     }
 
-    /// The room of the user, which every socket of theirs is in.
+    /// The user's room, which holds all sockets of that user.
     pub(crate) fn room(&self) -> Option<String> {
         self.user.as_deref().filter(|user| !user.is_empty()).map(|user| format!("{USER_ROOM}{user}"))
     }
 
-    /// What others are shown, if it is small enough for that.
+    /// The public metadata, if it is within `INFO_BYTES_MAX`.
     pub(crate) fn shown_info(&self) -> Option<&RawValue> {
         self.info.as_deref().filter(|info| info.get().len() <= INFO_BYTES_MAX)
     }
@@ -76,7 +78,7 @@ impl Identity {
         self.user.is_none() && self.info.is_none() && self.data.is_none() && self.expires_at().is_none()
     }
 
-    /// Unix seconds from which on this is nobody any more; `None` = never.
+    /// When the token or session expires, in Unix seconds, or `None` if neither does.
     pub(crate) fn expires_at(&self) -> Option<u64> {
         self.grant.as_deref().map(|grant| grant.expires_at).into_iter().chain(self.until).min()
     }
@@ -94,6 +96,6 @@ mod tests {
         };
         assert_eq!(with(1_024).shown_info().map(|info| info.get().len()), Some(1_024));
         let long = with(1_025);
-        assert!(long.shown_info().is_none() && long.info.is_some(), "kept, and shown to nobody");
+        assert!(long.shown_info().is_none() && long.info.is_some(), "oversized info is stored but not shown");
     }
 }

@@ -23,23 +23,23 @@ use crate::{
     util::http_client::{Client, Limits},
 };
 
-/// How often the set is looked at.
+/// How often the key set is fetched.
 const REFRESH: Duration = Duration::from_secs(300);
-/// The shortest time between two looks that clients can bring about.
+/// The minimum interval between fetches that clients trigger.
 const PAUSE: Duration = Duration::from_secs(5);
 /// The first wait after a failure. It doubles up to `REFRESH`.
 const RETRY: Duration = Duration::from_secs(1);
-/// How long a node waits with its first client until the issuer has answered.
+/// How long startup waits for the first key set before serving clients without it.
 const FIRST: Duration = Duration::from_secs(10);
 const LIMITS: Limits = Limits { timeout: Duration::from_secs(5), answer_bytes: 1 << 20, concurrency: 1 };
 /// How long a client waits for a fetch. The one in progress, the pause and the next one take at most 15 seconds.
 const WAIT_MAX: Duration = Duration::from_secs(16);
 /// The memory that waiting clients may hold.
 const WAITING_BYTES_MAX: usize = 64 << 20;
-/// What a waiting client holds besides its credentials.
+/// The estimated memory of a waiting client, excluding its credentials.
 const WAITER_BYTES: usize = 1_024;
 
-/// The issuer of tokens.
+/// Fetches the key set of the token issuer.
 #[derive(Debug)]
 pub(crate) struct Issuer {
     client: Client,
@@ -59,7 +59,7 @@ struct Progress {
 }
 
 impl Issuer {
-    /// Sends no request yet.
+    /// Creates the client for the issuer's URL. Sends no request yet.
     pub(crate) fn new(url: &Url) -> Result<Issuer, String> {
         Ok(Issuer {
             client: Client::new(url, None, LIMITS)?,
@@ -69,10 +69,10 @@ impl Issuer {
         })
     }
 
-    /// The keys that it publishes now.
+    /// Fetches the issuer's current keys.
     ///
     /// # Errors
-    /// A sentence that says why there are none.
+    /// A message that explains why no usable keys were obtained.
     pub(crate) async fn keys(&self, algorithm: Algorithm) -> Result<Keys, String> {
         self.fetch(algorithm).await?.complete()
     }
@@ -80,7 +80,7 @@ impl Issuer {
     async fn fetch(&self, algorithm: Algorithm) -> Result<Found, String> {
         let answer = self.client.get(HeaderMap::new()).await.map_err(|error| format!("auth.jwt.jwks: {error}"))?;
         if answer.status != StatusCode::OK {
-            return Err(format!("auth.jwt.jwks is answered {}", answer.status));
+            return Err(format!("auth.jwt.jwks returned HTTP status {}", answer.status));
         }
         Found::in_set(&answer.body, algorithm, "auth.jwt.jwks")
     }
@@ -115,14 +115,14 @@ pub(super) async fn follow(gate: &Gate, issuer: &Issuer) {
                 wait = REFRESH;
                 if gate.take_keys(found) {
                     reloads.of(ReloadResult::Replaced).inc();
-                    tracing::info!("the issuer of tokens has other keys than before");
+                    tracing::info!("the token issuer's keys have changed");
                 }
                 issuer.progress.send_modify(|progress| progress.succeeded = progress.started);
             }
             Err(error) => {
                 reloads.of(ReloadResult::Refused).inc();
                 wait = if wait == REFRESH { RETRY } else { REFRESH.min(wait * 2) };
-                tracing::error!(%error, again = ?wait, "no keys from the issuer of tokens; those that are known go on");
+                tracing::error!(%error, again = ?wait, "could not fetch the token issuer's keys; the known keys stay in use");
             }
         }
         issuer.progress.send_modify(|progress| progress.finished = progress.started);
@@ -132,7 +132,7 @@ pub(super) async fn follow(gate: &Gate, issuer: &Issuer) {
     }
 }
 
-/// Waits until there are keys, or long enough.
+/// Waits until the issuer's keys have been fetched, for at most `FIRST_FETCH_TIMEOUT`.
 pub(crate) async fn first_keys(gate: &Gate) {
     let there = timeout(FIRST, async {
         while gate.lacks_keys() {
@@ -140,6 +140,8 @@ pub(crate) async fn first_keys(gate: &Gate) {
         }
     });
     if there.await.is_err() {
-        tracing::error!("serving without the keys of tokens: clients who show one are refused until they are there");
+        tracing::error!(
+            "serving without the token issuer's keys: clients with a token are refused until they are fetched"
+        );
     }
 }

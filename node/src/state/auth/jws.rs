@@ -1,13 +1,14 @@
-//! The compact form of signed tokens (RFC 7515, 7.1): what was signed, and by whom.
+//! Verifies and signs tokens in the JWS compact serialization (RFC 7515, 7.1).
 //!
-//! Written on `ring`, which TLS brings anyway. The crate for this (`jsonwebtoken` 12) would bring thirty others with a second set
-//! of primitives, or a provider that is global to the process, which a library must not install in the program that embeds it.
+//! This uses `ring`, which TLS already needs. The `jsonwebtoken` crate would add about thirty dependencies with a
+//! second set of primitives, or require a process-wide crypto provider, which a library must not install in the program
+//! that embeds it.
 //!
 //! Invariants:
-//! - the algorithm is the configured one: what a token says of it is compared, never followed;
-//! - of a token's header nothing else is read than `alg`, `kid` and `crit`: a key that it brings along or points to (`jwk`, `jku`,
-//!   `x5c`, `x5u`) does not exist here;
-//! - claims are not parsed before the signature is verified.
+//! - The algorithm is always the configured one. A token's `alg` is only compared with it.
+//! - Only `alg`, `kid` and `crit` are read from the header. Keys that a token embeds or links to (`jwk`, `jku`, `x5c`,
+//!   `x5u`) are ignored.
+//! - Claims are not parsed before the signature is verified.
 
 use base64::{Engine, engine::general_purpose::URL_SAFE_NO_PAD};
 use serde::{Deserialize, de::IgnoredAny};
@@ -20,11 +21,11 @@ use crate::config::token_keys::Keys;
 struct Header {
     alg: String,
     kid: Option<String>,
-    /// What whoever reads the token must understand; we understand nothing of the kind.
+    /// Extensions that the verifier must understand. None are supported, so a token with this field is rejected.
     crit: Option<IgnoredAny>,
 }
 
-/// The claims of a token that one of these keys signed, as they were signed.
+/// Verifies a token's signature and returns the raw bytes of its claims.
 pub(super) fn open(token: &str, keys: &Keys) -> Result<Vec<u8>, BadToken> {
     let (signed, signature) = token.rsplit_once('.').ok_or(BadToken::Malformed)?;
     let (header, claims) = signed.split_once('.').ok_or(BadToken::Malformed)?;
@@ -40,13 +41,13 @@ pub(super) fn open(token: &str, keys: &Keys) -> Result<Vec<u8>, BadToken> {
     decode(claims)
 }
 
-/// Whether a token is well-formed and has the right algorithm, but none of these keys is for it.
+/// Whether a token is well-formed and has the right algorithm, but none of `keys` matches its key id.
 pub(super) fn lacks_key(token: &str, keys: &Keys) -> bool {
     let header = token.split_once('.').and_then(|(header, _)| serde_json::from_slice(&decode(header).ok()?).ok());
     header.is_some_and(|Header { alg, kid, .. }| alg == keys.algorithm().as_str() && !keys.has(kid.as_deref()))
 }
 
-/// A token with these claims; `None` where public keys are all there is.
+/// Signs a token with these claims. `None` if only public keys are configured.
 pub(crate) fn seal(claims: &Value, keys: &Keys) -> Option<String> {
     let header = json!({"alg": keys.algorithm().as_str(), "typ": "JWT"});
     let [header, claims] = [&header, claims].map(|part| URL_SAFE_NO_PAD.encode(part.to_string()));
@@ -55,7 +56,7 @@ pub(crate) fn seal(claims: &Value, keys: &Keys) -> Option<String> {
     Some(format!("{signed}.{}", URL_SAFE_NO_PAD.encode(signature)))
 }
 
-/// What a token says, header and claims, whoever made it: for people to read, and for nothing else.
+/// Decodes a token's header and claims without verifying them. Use the result only for display.
 pub(crate) fn unproven(token: &str) -> Option<(Value, Value)> {
     let mut parts = token.split('.').map(|part| serde_json::from_slice(&decode(part).ok()?).ok());
     parts.next().flatten().zip(parts.next().flatten())

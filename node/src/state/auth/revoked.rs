@@ -1,9 +1,9 @@
-//! Which tokens count no more although they have not ended: one by its name, those of a user, or those of everybody.
+//! The revocation list. It revokes unexpired tokens by token id, by user or for all users.
 //!
 //! Invariants:
-//! - a value: nodes that told each other what they know hold the same, in whatever order and however often they did;
-//! - an entry is forgotten when every token that it is about has ended. What all take is bounded; beyond that nothing is revoked,
-//!   and nothing is forgotten either.
+//! - Merging is commutative and idempotent, so nodes that exchange their entries converge.
+//! - An entry is removed when all tokens that it covers have expired.
+//! - The total size is bounded. At the bound, new entries are refused and existing ones are kept.
 
 use std::collections::HashMap;
 
@@ -13,33 +13,33 @@ use xxhash_rust::xxh3::xxh3_64;
 use super::BadToken;
 use crate::state::auth::identity::Identity;
 
-/// Bytes that all entries take as JSON, since that is how they travel: some fifty thousand.
+/// The maximum size of all entries as JSON, the form in which they are replicated. It holds about 50,000 entries.
 const BYTES_MAX: usize = 4 << 20;
 
-/// Whose tokens.
+/// The tokens that a revocation applies to.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub(crate) enum Whose {
-    /// The one of this name (`jti`).
+    /// The token with this id (`jti`).
     Token(String),
-    /// Those of this user (`sub`).
+    /// All tokens of this user (`sub`).
     User(String),
     Everybody,
 }
 
-/// Which of them, in Unix seconds.
+/// The time range of a revocation, in Unix seconds.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Span {
-    /// Those that were issued earlier.
+    /// Tokens issued before this time are revoked.
     pub(crate) issued_before: u64,
-    /// The last of them has ended then.
+    /// The time by which all affected tokens have expired.
     pub(crate) until: u64,
 }
 
-/// What is revoked, as nodes tell it and files keep it.
+/// One revocation, in the form that is replicated and saved to disk.
 pub(crate) type Entry = (Whose, Span);
 
-/// See the module.
+/// The set of active revocations.
 #[derive(Debug, Default)]
 pub(crate) struct Revoked {
     entries: HashMap<Whose, Span>,
@@ -51,7 +51,7 @@ impl Revoked {
     /// The name of the replicated set.
     pub(crate) const KIND: &str = "revoked";
 
-    /// Adds an entry; whether it says anything new. `None` if there is no room for it.
+    /// Merges an entry and returns whether that changed the list. `None` if the list is full.
     pub(crate) fn add(&mut self, (whose, span): Entry) -> Option<bool> {
         let known = self.entries.get(&whose).copied();
         let before = known.unwrap_or_default();
@@ -69,7 +69,7 @@ impl Revoked {
         Some(true)
     }
 
-    /// Forgets what is about tokens that have ended; whether there was any.
+    /// Removes the entries whose tokens have all expired. Returns whether there were any.
     pub(crate) fn forget(&mut self, now: u64) -> bool {
         let ended = self.entries.iter().filter(|(_, span)| span.until <= now);
         let ended: Vec<Entry> = ended.map(|(whose, span)| (whose.clone(), *span)).collect();
@@ -88,7 +88,7 @@ impl Revoked {
         }
     }
 
-    /// Whether whoever a token names may still be that.
+    /// Fails if the identity's token was revoked.
     pub(crate) fn judge(&self, identity: &Identity) -> Result<(), BadToken> {
         let Some(grant) = identity.grant.as_deref().filter(|_| !self.entries.is_empty()) else { return Ok(()) };
         let token = grant.token.as_ref().map(|token| Whose::Token(token.clone()));
@@ -109,14 +109,14 @@ impl Revoked {
         self.entries.iter().map(|(whose, span)| (whose.clone(), *span))
     }
 
-    /// The same for all who know the same.
+    /// An order-independent hash of the entries, which nodes compare to detect differences.
     pub(crate) fn digest(&self) -> u64 {
         self.digest
     }
 }
 
 fn json(whose: &Whose, span: Span) -> String {
-    // Texts and numbers always serialise.
+    // Serializing strings and numbers cannot fail.
     serde_json::to_string(&(whose, span)).unwrap_or_default()
 }
 
@@ -154,11 +154,11 @@ mod tests {
         assert_eq!(judged(&revoked, "ann", "a", Some(1)), Err(BadToken::Revoked));
         assert_eq!(judged(&revoked, "ann", "b", None), Ok(()));
         assert_eq!(judged(&revoked, "bob", "b", Some(9)), Err(BadToken::Revoked));
-        assert_eq!(judged(&revoked, "bob", "b", Some(10)), Ok(()), "issued since");
+        assert_eq!(judged(&revoked, "bob", "b", Some(10)), Ok(()), "issued after the revocation");
         assert_eq!(judged(&revoked, "bob", "b", None), Err(BadToken::Undated));
         revoked.add((Whose::Everybody, span(20, 60))).unwrap();
         assert_eq!(judged(&revoked, "ann", "b", Some(19)), Err(BadToken::Revoked));
-        assert_eq!(revoked.judge(&Identity::user("bob")), Ok(()), "it came without a token");
+        assert_eq!(revoked.judge(&Identity::user("bob")), Ok(()), "an identity without a token cannot be revoked");
         assert!(revoked.forget(50) && !revoked.forget(50));
         assert_eq!(judged(&revoked, "ann", "a", Some(20)), Ok(()));
         assert!(revoked.forget(60) && (revoked.bytes, revoked.digest()) == (0, 0));
@@ -171,7 +171,7 @@ mod tests {
         let added = (0..).take_while(|n| revoked.add((name(*n), span(0, 9))).is_some()).count();
         assert!((3_500..=BYTES_MAX / 1_000).contains(&added), "{added}");
         assert_eq!(revoked.add((name(0), span(0, 9))), Some(false));
-        assert_eq!(revoked.add((Whose::Everybody, span(1, 9))), Some(true), "what is small still fits");
+        assert_eq!(revoked.add((Whose::Everybody, span(1, 9))), Some(true), "a small entry still fits");
     }
 
     proptest! {

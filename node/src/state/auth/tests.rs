@@ -1,4 +1,4 @@
-//! Attacks on tokens, each by its name, and what issuers really write.
+//! Tests of token verification against known attacks and against the formats that real issuers produce.
 
 use std::{fs, path::PathBuf, time::Duration};
 
@@ -26,7 +26,7 @@ fn encoded(part: &Value) -> String {
     URL_SAFE_NO_PAD.encode(part.to_string())
 }
 
-/// A token with any header, and whatever signature is made of its text.
+/// Builds a token with any header, signed by `sign`.
 fn token(header: &Value, claims: &Value, sign: impl FnOnce(&[u8]) -> Vec<u8>) -> String {
     let signed = format!("{}.{}", encoded(header), encoded(claims));
     let signature = URL_SAFE_NO_PAD.encode(sign(signed.as_bytes()));
@@ -61,7 +61,7 @@ fn judged(token: &str) -> Result<Claims, BadToken> {
     judge(token, &ours(), &jwt(Algorithm::Hs256), NOW_MS)
 }
 
-/// What is wrong with these claims, well signed.
+/// Signs these claims correctly and returns the error that verification gives.
 fn wrong(claims: &Value) -> BadToken {
     judged(&signed(claims)).unwrap_err()
 }
@@ -96,7 +96,7 @@ fn attack_no_algorithm() {
 
 #[test]
 fn attack_algorithm_confusion() {
-    // A public key is known to everybody: whoever signs with it as with a secret must not get in.
+    // A public key is not secret, so a token that uses it as an HMAC secret must be rejected.
     let rsa = set(Algorithm::Rs256, &json!([{"kty": "RSA", "n": RSA, "e": "AQAB"}]));
     let public = URL_SAFE_NO_PAD.decode(RSA).unwrap();
     for alg in ["HS256", "RS256"] {
@@ -118,7 +118,7 @@ fn attack_keys_that_the_token_brings_along() {
         "jwk": {"kty": "oct", "k": URL_SAFE_NO_PAD.encode(mine)}, "x5c": ["AAAA"],
     });
     assert_eq!(judged(&token(&header, &ann(), with_secret(mine))).unwrap_err(), BadToken::Signature);
-    assert!(judged(&token(&header, &ann(), with_secret(SECRET))).is_ok(), "they are not looked at");
+    assert!(judged(&token(&header, &ann(), with_secret(SECRET))).is_ok(), "embedded keys are ignored");
 }
 
 #[test]
@@ -132,7 +132,7 @@ fn attack_a_key_under_anothers_name() {
     assert_eq!(try_as(&json!("a"), a), Ok("ann".to_owned()));
     assert_eq!(try_as(&json!("a"), b), Err(BadToken::Signature));
     assert_eq!(try_as(&json!("c"), a), Err(BadToken::UnknownKey));
-    assert_eq!(try_as(&json!(null), b), Ok("ann".to_owned()), "without a name any key may be meant");
+    assert_eq!(try_as(&json!(null), b), Ok("ann".to_owned()), "without a key id, every key is tried");
     assert_eq!(try_as(&json!(["a"]), a), Err(BadToken::Malformed));
 }
 
@@ -144,7 +144,7 @@ fn attack_expired_and_not_yet_valid() {
     assert!(judged(&signed(&with(&json!({"nbf": NOW + 30, "exp": NOW as f64 + 1.5})))).is_ok());
     assert_eq!(wrong(&with(&json!({"exp": u64::MAX}))), BadToken::Lifetime);
     let long = json!({"iat": NOW - 40 * 86_400, "exp": NOW + 60});
-    assert_eq!(wrong(&with(&long)), BadToken::Lifetime, "it was made to live for longer");
+    assert_eq!(wrong(&with(&long)), BadToken::Lifetime, "the lifetime counts from iat");
 }
 
 #[test]
@@ -177,7 +177,11 @@ fn attack_wrong_audience_and_issuer() {
     assert_eq!(judged(json!({"aud": "mail", "iss": "us"})), Err(BadToken::Audience));
     assert_eq!(judged(json!({"aud": "chat"})), Err(BadToken::Issuer));
     assert_eq!(judged(json!({"aud": "chat", "iss": "them"})), Err(BadToken::Issuer));
-    assert_eq!(wrong(&with(&json!({"aud": "mail"}))), BadToken::Audience, "it says that it is for somebody else");
+    assert_eq!(
+        wrong(&with(&json!({"aud": "mail"}))),
+        BadToken::Audience,
+        "a token with an audience is rejected if none is configured"
+    );
 }
 
 #[test]
@@ -274,7 +278,7 @@ fn what_the_specifications_sign_is_signed() {
     }
 }
 
-/// Public keys as PEM files have them.
+/// A public key to encode for a PEM file.
 enum KeyOf {
     Ec(Vec<u8>),
     Ed,
@@ -327,7 +331,7 @@ fn keys_rotate_with_an_overlap() {
     fs::remove_file(dir.path().join("keys.pem.previous")).unwrap();
     assert!(keys != Keys::read(&wanted).unwrap());
     let wrong = Keys::read(&Jwt { algorithm: Algorithm::EdDsa, ..wanted }).unwrap_err();
-    assert!(wrong.contains("none for EdDSA"), "{wrong}");
+    assert!(wrong.contains("not suitable for EdDSA"), "{wrong}");
 }
 
 #[test]
@@ -364,7 +368,7 @@ fn a_file_without_a_key_that_serves_says_what_it_lacks() {
             read("weak", r#"{"keys":[{"kty":"oct","kid":"w","k":"c2VjcmV0"}]}"#, oct),
             r#"has a key "w" that holds 6 bytes"#,
         ),
-        (read("none", "{}", jwks), "is no set of keys"),
+        (read("none", "{}", jwks), "is not a JSON Web Key Set"),
     ] {
         assert!(wrong.contains(why), "{wrong}");
     }
@@ -375,7 +379,7 @@ fn gate(settings: &Auth) -> Gate {
     Gate { auth: ArcSwap::from_pointee(settings.clone()), keys, rooms_max: 3.into(), ..Gate::open() }
 }
 
-/// A token that counts now, by the clock of the machine.
+/// Signs a token that is valid now by the system clock.
 fn fresh(more: &Value) -> String {
     let mut claims = with(more);
     claims["exp"] = (clock::wall_ms() / 1_000 + 60).into();
@@ -436,7 +440,7 @@ fn a_token_grants_rooms_that_can_be_joined_and_no_more_than_a_socket_may_have() 
 }
 
 proptest! {
-    /// As the fuzzer does it (`fuzzing::token`), for those who do not run it.
+    /// Mirrors the token fuzz target, so that the property is also checked without the fuzzer.
     #[test]
     fn any_text_is_refused_and_any_claims_that_are_signed_mean_what_they_say(
         text in "[ -~]{0,40}(\\.[A-Za-z0-9_-]{0,20}){0,3}",

@@ -1,7 +1,9 @@
-//! Arguments as JSON alone, as backends read and write them: a binary value is `{"$base64": "…"}`.
+//! Converts arguments to and from the plain JSON that backends use, in which a binary value is `{"$base64": "…"}`.
 //!
-//! Invariants: all other text is left as it is, numbers and escapes included; an object with anything else in it is no
-//! binary value; what was written is read back as what it was.
+//! Invariants:
+//! - All other text is unchanged, including numbers and escapes.
+//! - An object with any other key is not a binary value.
+//! - The conversion round-trips.
 
 use std::iter;
 
@@ -12,21 +14,21 @@ use protocol::socketio::Args;
 
 use super::placeholder;
 
-/// The key of a binary value, with its quotes. In valid JSON, nothing but a key can stand like this behind a brace.
+/// The key of a binary value, with its quotes. In valid JSON, this text after an opening brace can only be a key.
 const KEY: &str = r#""$base64""#;
 
-/// Why a text is not read as arguments.
+/// Why a JSON text cannot be converted to arguments.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum InlineError {
-    /// The text of a binary value is none.
+    /// A binary value is not valid base64.
     #[error("a value of \"$base64\" is not base64 (RFC 4648, with padding)")]
     Base64,
-    /// Clients would take something that was typed for one of the binary values.
+    /// The text has a literal placeholder, which clients would mistake for one of the binary values.
     #[error("an object with \"_placeholder\" cannot stand next to binary values")]
     Placeholder,
 }
 
-/// The arguments as the text of one JSON array.
+/// Converts arguments to one JSON array, with binary values inline.
 pub(crate) fn to_text(args: &Args) -> ByteString {
     if args.attachments.is_empty() {
         return args.json.clone();
@@ -38,7 +40,7 @@ pub(crate) fn to_text(args: &Args) -> ByteString {
     out.into()
 }
 
-/// Reads arguments; `text` is a valid JSON array.
+/// Converts `text`, a valid JSON array, to arguments with attachments.
 ///
 /// # Errors
 /// See [`InlineError`].
@@ -65,7 +67,8 @@ pub(crate) fn from_text(text: ByteString) -> Result<Args, InlineError> {
     Ok(Args { json: json.into(), attachments })
 }
 
-/// A string that is the last value of its object, and what comes behind that; `after` follows its key.
+/// Parses the text after a key as a string value that ends its object. Returns the string and the text after the
+/// object.
 fn only_value(after: &str) -> Option<(&str, &str)> {
     let value = after.trim_ascii_start().strip_prefix(':')?.trim_ascii_start().strip_prefix('"')?;
     let (text, rest) = value.split_once('"')?;

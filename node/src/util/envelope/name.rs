@@ -112,7 +112,7 @@ impl<'a> EventName<'a> {
         if self.numeric && self.text.parse::<serde_json::Number>().is_ok() {
             return self.text.to_owned();
         }
-        // A string always serialises.
+        // Serializing a string cannot fail.
         serde_json::to_string(self.text).unwrap_or_default()
     }
 }

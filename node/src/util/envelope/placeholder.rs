@@ -1,10 +1,11 @@
-//! Placeholders in the JSON of binary events: found and replaced in the text, which is otherwise left as it is.
+//! Finds and replaces the placeholders in the JSON text of binary events, leaving the rest of the text unchanged.
 //!
-//! Invariant: what is one is decided where events are read (`protocol`), as every client does; text inside strings never is.
+//! Invariant: the `protocol` crate decides what is a placeholder, by the same rules as clients. Text inside strings
+//! never is one.
 
 use protocol::socketio::{Placeholder, placeholders};
 
-/// Copies `text`, which came with so many attachments, to `out`, with `put(num, out)` in the place of every placeholder.
+/// Copies `text`, which has this many attachments, to `out`, calling `put(num, out)` in place of every placeholder.
 pub(super) fn replace(text: &str, attachments: usize, out: &mut String, mut put: impl FnMut(usize, &mut String)) {
     let mut copied = 0;
     for Placeholder { at, length, num } in placeholders(text, attachments).unwrap_or_default() {
@@ -15,8 +16,8 @@ pub(super) fn replace(text: &str, attachments: usize, out: &mut String, mut put:
     out.push_str(&text[copied..]);
 }
 
-/// Whether the placeholders in `texts` name each of `attachments` attachments exactly once, as the stock client does. An
-/// attachment that is named often would be sent, and stored in answers, as often.
+/// Whether the placeholders in `texts` refer to each attachment exactly once, as those of the stock client do. An
+/// attachment with several references would be copied that often into history replies.
 pub(crate) fn names_each_once<'a>(texts: impl Iterator<Item = &'a str>, attachments: usize) -> bool {
     let mut named = vec![false; attachments];
     for text in texts {
@@ -31,13 +32,13 @@ pub(crate) fn names_each_once<'a>(texts: impl Iterator<Item = &'a str>, attachme
     named.iter().all(|seen| *seen)
 }
 
-/// Whether a client could take something in this text for a placeholder. Says yes too often rather than too rarely: the
-/// key may be written with escapes, which no client does to letters.
+/// Whether a client could parse part of this text as a placeholder. It errs toward `true`: any escape of a character of
+/// the key counts, since clients do not normally escape letters.
 pub(super) fn may_occur(text: &str) -> bool {
     text.contains("_placeholder") || text.match_indices("\\u").any(|(at, _)| is_part_of_the_key(text, at))
 }
 
-/// Whether the escape at `at` stands for a character of the key.
+/// Whether the Unicode escape at `at` encodes a character of `_placeholder`.
 fn is_part_of_the_key(text: &str, at: usize) -> bool {
     let code = text.get(at + 2..at + 6).and_then(|digits| u32::from_str_radix(digits, 16).ok());
     code.and_then(char::from_u32).is_some_and(|character| "_placeholder".contains(character))
@@ -68,7 +69,7 @@ mod tests {
         }
     }
 
-    /// Clients look at two keys, whatever else is there, and of a key that comes twice at the last.
+    /// Clients check only two keys and ignore all others. Of a duplicate key they use the last value.
     #[test]
     fn what_clients_take_for_a_placeholder_is_one() {
         let texts = [
@@ -97,9 +98,9 @@ mod tests {
         assert!(names_each_once([zero, one].into_iter(), 2));
         assert!(names_each_once(["1"].into_iter(), 0));
         assert!(!names_each_once([zero, zero].into_iter(), 1), "twice");
-        assert!(!names_each_once([zero].into_iter(), 2), "one is not named");
+        assert!(!names_each_once([zero].into_iter(), 2), "an attachment without a placeholder");
         assert!(!names_each_once([one].into_iter(), 1), "a number without an attachment");
         let more = r#"{"_placeholder":true,"num":0,"x":1}"#;
-        assert!(!names_each_once([zero, more].into_iter(), 1), "twice, and not as the stock client writes it");
+        assert!(!names_each_once([zero, more].into_iter(), 1), "twice, once with extra keys");
     }
 }

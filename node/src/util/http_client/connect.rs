@@ -25,12 +25,12 @@ use tower_service::Service;
 use super::trust;
 use crate::util::{clock, url::Url};
 
-/// Opens TCP or TLS connections that know when they were opened.
+/// Opens TCP or TLS connections, and records when each was opened.
 #[derive(Clone)]
 pub(super) struct Connector(HttpsConnector<HttpConnector<Resolver>>);
 
 impl Connector {
-    /// `ca_file` is read now, and only if `url` needs TLS.
+    /// Creates a connector. Reads `ca_file` immediately, and only if `url` needs TLS.
     pub(super) fn new(url: &Url, ca_file: Option<&Path>, timeout: Option<Duration>) -> Result<Connector, String> {
         let tls = if url.is_secure() { trust::tls(ca_file)? } else { trust::untrusting()? };
         let mut tcp = HttpConnector::new_with_resolver(Resolver);
@@ -120,7 +120,7 @@ impl Service<Name> for Resolver {
     fn call(&mut self, name: Name) -> Self::Future {
         Box::pin(async move {
             let addresses = mesh::dns::lookup(name.as_str()).await?;
-            // The port is the URL's.
+            // hyper replaces port 0 with the URL's port.
             let addresses: Vec<_> = addresses.into_iter().map(|address| SocketAddr::new(address, 0)).collect();
             Ok(addresses.into_iter())
         })

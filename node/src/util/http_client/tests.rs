@@ -1,4 +1,4 @@
-//! Tests of the client against real servers on loopback: what they answer, and what they do not.
+//! Tests of the HTTP client against real servers on loopback.
 
 use std::sync::atomic::{AtomicUsize, Ordering};
 
@@ -18,7 +18,7 @@ use super::*;
 const LIMITS: Limits = Limits { timeout: Duration::from_secs(5), answer_bytes: 1_000, concurrency: 2 };
 const HELLO: &str = "HTTP/1.1 200 OK\r\nContent-Length: 5\r\n\r\nhello";
 
-/// Answers every request on every connection with `answer`; how many connections there were.
+/// Starts a server that replies to every request with `response`. Returns its URL and a connection counter.
 async fn server(answer: String) -> (Url, Arc<AtomicUsize>) {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let address = listener.local_addr().unwrap();
@@ -36,7 +36,7 @@ async fn server(answer: String) -> (Url, Arc<AtomicUsize>) {
 async fn serve(mut stream: impl AsyncRead + AsyncWrite + Unpin, answer: String) {
     let mut heard = Vec::new();
     while stream.read_buf(&mut heard).await.is_ok_and(|read| read > 0) {
-        // Bodies of these tests are one line long, and the last thing a request says.
+        // In these tests, a request ends with its headers or with a JSON body.
         if heard.ends_with(b"\r\n\r\n") || heard.ends_with(b"}") {
             heard.clear();
             let _ = stream.write_all(answer.as_bytes()).await;
@@ -97,7 +97,10 @@ fn who_waits_for_a_turn_waits_within_his_own_time() {
         let (first, second) = tokio::join!(client.get(HeaderMap::new()), client.get(HeaderMap::new()));
         assert_eq!(first.unwrap_err(), HttpError::Timeout(limits.timeout));
         assert_eq!(second.unwrap_err(), HttpError::Timeout(limits.timeout));
-        assert!(begun.elapsed() < 2 * limits.timeout, "the second had a time of its own after the first's");
+        assert!(
+            begun.elapsed() < 2 * limits.timeout,
+            "the second request's timeout started only after the first ended"
+        );
     });
 }
 

@@ -1,5 +1,5 @@
-//! Which servers are trusted over TLS: those that the authorities of a `ca_file` have signed, or else the system's authorities,
-//! or else Mozilla's, which are built in for systems that have none.
+//! Trust roots for outgoing TLS: the authorities in `ca_file` if it is set, otherwise the system's. Mozilla's built-in
+//! list is the fallback for systems that have none.
 
 use std::{path::Path, sync::Arc};
 
@@ -134,7 +134,7 @@ mod tests {
 
     use super::*;
 
-    /// As `openssl req -x509` makes it; valid from 1975 to 4096.
+    /// A certificate like those from `openssl req -x509`, valid from 1975 to 4096.
     fn self_signed(names: &[&str]) -> Certificate {
         let mut params = CertificateParams::new(names.iter().map(ToString::to_string).collect::<Vec<_>>()).unwrap();
         params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);

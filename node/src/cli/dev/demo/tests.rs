@@ -1,4 +1,4 @@
-//! Tests of the demo's port: who is let in, whose orders are taken, and what the page may reach.
+//! Tests of the demo server: host checks, CSRF protection and the content security policy.
 
 use axum::body::Body;
 use http_body_util::BodyExt;
@@ -10,7 +10,7 @@ use crate::cli::DevArgs;
 
 const HOST: &str = "127.0.0.1:3003";
 
-/// A demo of three nodes that serve, without the nodes.
+/// A demo router with three nodes marked as serving, without real processes.
 fn demo() -> (Router, Arc<Nodes>) {
     let plan = Plan::new(DevArgs { nodes: 3, port: 3000, data_dir: "data".into() }).unwrap();
     let nodes = Arc::new(Nodes::new(3));
@@ -76,7 +76,7 @@ async fn an_order_of_anybody_else_is_refused_and_does_nothing() {
         assert_eq!(status, StatusCode::FORBIDDEN, "{headers:?}");
     }
     let (status, ..) = ask(&router, "GET", "/api/nodes/node-1/kill", &[host, origin, token]).await;
-    assert_eq!(status, StatusCode::METHOD_NOT_ALLOWED, "a link or an image is no order");
+    assert_eq!(status, StatusCode::METHOD_NOT_ALLOWED, "a link or an image must not kill a node");
     assert!((0..3).all(|index| nodes.state(index) == Some(State::Serving)));
 }
 

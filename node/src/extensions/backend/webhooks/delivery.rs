@@ -23,15 +23,15 @@ use crate::{
     },
 };
 
-/// Events in one request.
+/// The most events in one request.
 const BATCH_EVENTS_MAX: usize = 100;
-/// Bytes of the events in one request, unless it has a single event. Express accepts 100 KiB by default.
+/// The most bytes of events in one request, unless it has a single event. Express accepts 100 KiB by default.
 const BATCH_BYTES_MAX: usize = 64 * 1024;
 /// Failed attempts after which a batch is searched for a bad event, if the status was not final.
 const ATTEMPTS_BEFORE_SEARCH: u32 = 3;
 /// Empty batches rejected with a final status after which the search starts anyway. A shorter fault leaves events in order.
 const REJECTED_PROBES_BEFORE_SEARCH: u32 = 5;
-/// Bytes of deferred events; beyond that the oldest is dropped. This is half of the queue's budget.
+/// The most bytes of deferred events; beyond that the oldest is dropped. This is half of the queue's budget.
 const DEFERRED_BYTES_MAX: usize = 8 * 1024 * 1024;
 /// The pause after a failure doubles from the first value up to the second.
 const RETRY: (Duration, Duration) = (Duration::from_millis(200), Duration::from_secs(30));
@@ -53,12 +53,12 @@ impl Rejection {
         matches!(self, Rejection::Status(status) if statuses.contains(&status.as_u16()))
     }
 
-    /// The same body would be rejected again.
+    /// Whether the same body would be rejected again.
     fn is_final(&self) -> bool {
         self.has_status(&[400, 413, 415, 422])
     }
 
-    /// The body is not the cause.
+    /// Whether the backend is unreachable or overloaded, so that the body is not the cause.
     fn is_outage(&self) -> bool {
         matches!(self, Rejection::Http(HttpError::Unreachable(_))) || self.has_status(&[429, 503])
     }
@@ -207,7 +207,7 @@ impl<'w> Delivery<'w> {
         self.webhooks.retire(event, WebhookResult::Lost);
     }
 
-    /// Makes one attempt.
+    /// Posts a batch once, together with the number of lost events.
     async fn send(&self, batch: &[Event]) -> Result<(), Rejection> {
         let Webhooks { courier, lost, .. } = self.webhooks;
         let reported = lost.load(Ordering::Relaxed);

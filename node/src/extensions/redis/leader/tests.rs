@@ -1,15 +1,15 @@
-//! Several nodes and a Redis that gives every word and every message one order: each message is taken once, and reaches its
-//! room behind those before it.
+//! Simulates several nodes and a Redis that totally orders all messages. Checks that each message is published once and
+//! reaches its room in order.
 
 use proptest::prelude::*;
 
 use super::*;
 
 const STEP: Duration = Duration::from_millis(100);
-/// Steps that a message is on the way to its room.
+/// The number of steps that a message takes to reach its room.
 const WAY: usize = 3;
 
-/// What Redis gives to everybody, in this order.
+/// One entry in the order in which Redis delivers to all subscribers.
 #[derive(Clone, Debug)]
 enum Said {
     Word(Word, usize),
@@ -18,16 +18,16 @@ enum Said {
 
 struct Node {
     lead: Lead,
-    /// Words and messages of the order that it has read.
+    /// The number of entries that the node has read.
     read: usize,
     hears: bool,
-    /// Messages that are its own and wait for those of the lead before it.
+    /// Messages that this node buffers until the previous leader has finished.
     kept: VecDeque<u32>,
-    /// Messages on their way, and for how many steps.
+    /// Published messages that have not reached their room, each with its age in steps.
     open: VecDeque<(u32, usize)>,
-    /// It has to say when it rests.
+    /// Whether the node still has to send `rests`.
     owes: bool,
-    /// It does not run: its connection fills up.
+    /// Whether the node is paused, so that unread entries accumulate.
     sleeps: bool,
     dead: bool,
 }
@@ -36,7 +36,7 @@ struct Cluster {
     nodes: Vec<Node>,
     order: Vec<Said>,
     now: Instant,
-    /// Messages, in the order in which they came to their rooms.
+    /// The messages in the order in which they reached their rooms.
     taken: Vec<u32>,
     messages: u32,
 }
@@ -57,7 +57,7 @@ impl Cluster {
         Cluster { nodes: (0..size).map(node).collect(), order: Vec::new(), now, taken: Vec::new(), messages: 0 }
     }
 
-    /// One step of a node: it reads all that there is, then does what is due.
+    /// Runs one step of a node: reads all new entries, then handles timeouts and outputs.
     fn run(&mut self, at: usize) {
         let node = &mut self.nodes[at];
         if node.sleeps || node.dead {
@@ -94,7 +94,7 @@ impl Cluster {
         }
     }
 
-    /// Runs all nodes until nothing is on its way.
+    /// Runs all nodes until no message is in flight.
     fn settle(&mut self) {
         for _ in 0..10 * WAY {
             (0..self.nodes.len()).for_each(|at| self.run(at));
@@ -106,7 +106,7 @@ impl Cluster {
         self.messages += 1;
     }
 
-    /// Runs all nodes for that long, with a message between any two steps.
+    /// Runs all nodes for `time`, publishing a message before each step.
     fn pass(&mut self, time: Duration) {
         let end = self.now + time;
         while self.now < end {
@@ -122,11 +122,11 @@ impl Cluster {
         (0..self.nodes.len()).filter(|at| !self.nodes[*at].dead && self.nodes[*at].lead.leads()).collect()
     }
 
-    /// Messages from `from` on that nobody took; none was taken twice.
+    /// Counts the messages from `from` on that no node published, and asserts that none was published twice.
     fn missed(&self, from: u32) -> usize {
         let mut taken = self.taken.clone();
         taken.sort_unstable();
-        assert!(taken.windows(2).all(|two| two[0] != two[1]), "taken twice: {:?}", self.taken);
+        assert!(taken.windows(2).all(|two| two[0] != two[1]), "published twice: {:?}", self.taken);
         (from..self.messages).filter(|number| taken.binary_search(number).is_err()).count()
     }
 }
@@ -143,7 +143,7 @@ fn one_node_leads_and_when_it_leaves_nothing_is_missed() {
     assert_ne!(first, second);
     cluster.settle();
     assert_eq!(cluster.missed(from), 0);
-    assert!(cluster.taken.is_sorted(), "rooms got them in another order: {:?}", cluster.taken);
+    assert!(cluster.taken.is_sorted(), "the messages reached their rooms out of order: {:?}", cluster.taken);
 }
 
 #[test]
@@ -169,7 +169,7 @@ fn words_are_read_as_they_are_written() {
 }
 
 proptest! {
-    /// Nodes sleep, leave, die, and are published to at any moment.
+    /// Nodes pause, leave and die, and messages arrive, at arbitrary moments.
     #[test]
     fn no_message_is_ever_taken_twice(story in prop::collection::vec((0_usize..4, 0_u8..8), 1..400)) {
         let mut cluster = Cluster::new(4);
