@@ -1,10 +1,11 @@
-//! The only place of the crate that reads a clock.
+//! The only place in this crate that reads a clock.
 //!
-//! Invariants: tokio's clock, so that a test with paused time sees one time everywhere; values take `now` from their driver.
+//! It uses tokio's clock, so a test with paused time sees the same time everywhere. State machines receive `now` from
+//! their caller.
 
 use std::time::Instant;
 
-/// The present moment.
+/// The current time.
 pub(crate) fn now() -> Instant {
     tokio::time::Instant::now().into_std()
 }

@@ -1,76 +1,76 @@
-//! How connections end, in codes and in words.
+//! QUIC close codes, and the classification of failed connections.
 //!
-//! Invariants: codes are never renumbered; the code decides what a node does, and the peer's text is for the log, except for the
-//! generation in `greeting::superseded`.
+//! Codes are never renumbered. The code alone determines how a node reacts. The peer's reason text is only logged,
+//! except for the generation that `RunError::later_generation` parses from it.
 
 use quinn::{Connection, ConnectionError, VarInt};
 
 use crate::RefusalReason;
 
-/// Codes connections are closed with.
+/// The application error codes that a connection is closed with.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum CloseCode {
-    /// The node leaves or its mesh stops.
+    /// The node is leaving the cluster or its mesh is stopping.
     Leaving = 1,
-    /// A later process of the same node took the place of this one.
+    /// A later incarnation of the same node has replaced the receiver.
     Replaced = 2,
-    /// There is a better connection between the two already.
+    /// The two nodes already have a link.
     Duplicate = 3,
-    /// A later process of the dialling node is known: that one must stop.
+    /// A later incarnation of the dialling node is known, so the receiver must stop.
     Superseded = 4,
-    /// Slots, lanes or protocol do not fit.
+    /// The slot count, lane count or protocol version differs.
     Incompatible = 5,
-    /// What came is no protocol of ours.
+    /// The peer violated the mesh protocol.
     Malformed = 6,
-    /// The certificate names another node than the hello.
+    /// The certificate and the hello name different nodes.
     WrongIdentity = 7,
-    /// We dialled ourselves.
+    /// The node dialled itself.
     Ourselves = 8,
-    /// The cluster key its certificate came from is not accepted any more; another handshake finds one both know.
+    /// The cluster key behind the peer's certificate is no longer accepted; a new handshake finds a common key.
     Rekeyed = 9,
-    /// An earlier process of the dialling node is alive: this one must stop.
+    /// An earlier incarnation of the dialling node is alive, so the receiver must stop.
     Twin = 10,
 }
 
 impl CloseCode {
-    /// As QUIC carries it.
+    /// The code in QUIC's representation.
     pub(crate) fn code(self) -> VarInt {
         VarInt::from_u32(self as u32)
     }
 }
 
-/// Closes a connection with a code of ours.
+/// Closes a connection with a mesh close code.
 pub(crate) fn close(connection: &Connection, code: CloseCode, reason: &str) {
     connection.close(code.code(), reason.as_bytes());
 }
 
-/// Why a connection came to nothing or an end.
+/// The reason why a connection failed or ended.
 #[derive(Debug)]
 pub(crate) struct Failure {
-    /// What to do about it.
+    /// Determines how the driver reacts.
     pub(crate) kind: FailureKind,
-    /// For the log.
+    /// A description for the log.
     pub(crate) reason: String,
-    /// What it counts as, if somebody refused somebody.
+    /// The reason to count in the metrics, if either side refused the connection.
     pub(crate) refusal: Option<RefusalReason>,
 }
 
-/// What a failure means for us.
+/// The categories of connection failure.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum FailureKind {
-    /// Nobody there, or too slow. Ordinary.
+    /// The peer is unreachable or too slow. This is expected in normal operation.
     Silent,
-    /// The handshake failed: most likely another cluster key. The peer is not authenticated.
+    /// The TLS handshake failed, most likely because of a different cluster key. The peer is not authenticated.
     Handshake,
-    /// A node of this cluster with which something does not fit.
+    /// The peer is authenticated, but it is incompatible or violated the protocol.
     Refused,
-    /// There is a link already. Ordinary.
+    /// A link to the peer already exists. This is expected in normal operation.
     Duplicate,
-    /// We reached ourselves. Ordinary for a seed.
+    /// The node reached itself, which is expected when it dials a seed.
     Ourselves,
-    /// A later process of our node exists: we must stop.
+    /// A later incarnation of this node exists, so this process must stop.
     Superseded,
-    /// An earlier process of our node is alive: we must stop.
+    /// An earlier incarnation of this node is alive, so this process must stop.
     Twin,
 }
 
@@ -84,17 +84,17 @@ impl Failure {
         Failure { kind, reason: reason.to_string(), refusal }
     }
 
-    /// The other side did not come to an end in time.
+    /// The peer did not finish in time.
     pub(crate) fn late(reason: &str) -> Failure {
         Failure { refusal: Some(RefusalReason::Timeout), ..Failure::new(FailureKind::Silent, reason) }
     }
 
-    /// We closed it with this code.
+    /// This node closed the connection with `code`, which applies to both sides.
     pub(crate) fn ours(code: CloseCode, reason: &str) -> Failure {
         coded(code.code(), format!("{code:?}: {reason}"))
     }
 
-    /// We closed it because it has to stop, which is no reason for us to.
+    /// This node closed the connection because the peer must stop. This process keeps running.
     pub(crate) fn theirs(code: CloseCode, reason: &str) -> Failure {
         Failure { kind: FailureKind::Refused, ..Failure::ours(code, reason) }
     }
@@ -106,7 +106,7 @@ impl From<ConnectionError> for Failure {
             ConnectionError::ApplicationClosed(close) => {
                 let reason = format!("closed by peer: {}", String::from_utf8_lossy(&close.reason));
                 match close.error_code {
-                    // That a later process took our place is told to us by the word "replaced".
+                    // `Replaced` means that a later incarnation has taken over from this process.
                     code if code == CloseCode::Replaced.code() => Failure::new(FailureKind::Superseded, reason),
                     code => coded(code, reason),
                 }

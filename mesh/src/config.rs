@@ -1,35 +1,36 @@
-//! What a node must be told to join a mesh, with the time constants of `mesh.md` 6.
+//! The settings that a node needs to join a mesh, including its timers.
 //!
-//! Invariants: every duration has a default that was measured or taken from the design page; tests may shorten them, a
-//! cluster must use the same `probe` values everywhere.
+//! Tests may shorten the default durations. All nodes of a cluster must use the same `probe_period` and `probe_rtt`.
 
 use std::{net::SocketAddr, time::Duration};
 
 use crate::{ClusterKeys, NodeId};
 
-/// Longest node name in bytes; longer names are cut. A name travels in every gossip packet.
+/// The maximum length of a node name in bytes; longer names are truncated. Every gossip packet carries a name.
 pub(crate) const MAX_NAME: usize = 63;
 
 /// Everything [`crate::bind`] needs.
 #[derive(Clone, Debug)]
 pub struct Config {
-    /// Our ordinal.
+    /// This node's ordinal.
     pub node: NodeId,
-    /// Our name for people; at most 63 bytes travel.
+    /// This node's human-readable name; at most 63 bytes are sent to peers.
     pub name: String,
-    /// This process start: higher than any earlier one of the same ordinal (persisted + 1, or milliseconds at boot).
+    /// Identifies this incarnation. It must exceed that of every earlier start of the same ordinal (a persisted
+    /// counter, or the start time in milliseconds).
     pub generation: u64,
     /// The secret all nodes share; certificates are derived from it.
     pub keys: ClusterKeys,
     /// UDP address to bind; port 0 takes a free one.
     pub listen: SocketAddr,
-    /// Address peers shall use. `None`: the listen address, or, when that is unspecified, the address peers see us at.
+    /// The address that peers should use. If `None`, the listen address is used or, if that is unspecified, the address
+    /// that peers observe.
     pub advertise: Option<SocketAddr>,
-    /// `HOST:PORT` of nodes to try first; names are resolved again and again.
+    /// `HOST:PORT` of the nodes to contact first. Host names are resolved periodically.
     pub seeds: Vec<String>,
-    /// Time constants.
+    /// Timer settings.
     pub timings: Timings,
-    /// Whether to hand whole trains of packets to the kernel (GSO). Off for network cards that promise and then fail.
+    /// Whether to use UDP generic segmentation offload (GSO). Disable it for network cards with faulty support.
     pub segmentation_offload: bool,
 }
 
@@ -56,26 +57,26 @@ impl Config {
     }
 }
 
-/// Time constants of the mesh (`mesh.md` 6).
+/// The timer settings of the mesh.
 #[derive(Clone, Debug)]
 pub struct Timings {
     /// One SWIM probe per period.
     pub probe_period: Duration,
-    /// Time for a direct answer before others are asked to probe.
+    /// How long to wait for a direct probe reply before probing indirectly through other members.
     pub probe_rtt: Duration,
-    /// Suspicion before a member is declared down, times `max(1, log10 N)`.
+    /// How long a member is suspect before it is declared down; multiplied by `max(1, log10 N)` for N members.
     pub suspicion: Duration,
     /// Gossip period.
     pub gossip: Duration,
-    /// Full exchange of rosters with one random member, ± 25 %.
+    /// The interval between full roster exchanges with a random member, ± 25 %.
     pub push_pull: Duration,
     /// A view is published this long after the last change.
     pub settle: Duration,
-    /// How late our own timers may be before we stop judging others.
+    /// If local timers fire later than this, failure detection is paused.
     pub lag_limit: Duration,
-    /// How long after a lag we keep not judging.
+    /// How long failure detection stays paused after late timers.
     pub lag_pause: Duration,
-    /// Time for connecting and for greeting, each.
+    /// The timeout for connecting, and separately for the hello exchange.
     pub dial_timeout: Duration,
     /// First redial delay; doubles, with full jitter.
     pub backoff_min: Duration,
@@ -83,15 +84,15 @@ pub struct Timings {
     pub backoff_max: Duration,
     /// The higher ordinal dials only after being without a link this long.
     pub higher_dials_after: Duration,
-    /// Keep-alive of the dialling side.
+    /// The keep-alive interval of the dialling side.
     pub keep_alive: Duration,
-    /// A link silent this long is closed.
+    /// A link that receives nothing for this long is closed.
     pub idle: Duration,
-    /// Seeds are tried this often while we have no peer.
+    /// The interval between attempts to reach the seeds while the node has no peer.
     pub seed_retry: Duration,
-    /// Seeds are tried this often for ever, which heals a cluster split at birth.
+    /// The interval between attempts to reach the seeds afterwards. This merges clusters that formed separately.
     pub seed_refresh: Duration,
-    /// Time between telling everyone that we leave and closing the links.
+    /// The delay between announcing that the node leaves and closing its links.
     pub leave: Duration,
 }
 

@@ -1,4 +1,5 @@
-//! Calls of the mesh whose instructions `cargo xtask instructions` counts and which `cargo xtask micro` times.
+//! Benchmarks of mesh operations: `cargo xtask instructions` counts their instructions and `cargo xtask micro` times
+//! them.
 
 use std::{collections::BTreeMap, hint::black_box, sync::Arc, time::Duration};
 
@@ -86,7 +87,7 @@ fn stamp() -> impl FnMut() {
     }
 }
 
-/// Makes the call as often as `COUNTED_CALLS` says.
+/// Runs `call` the number of times given by `COUNTED_CALLS`, or once.
 fn repeat(mut call: impl FnMut()) {
     (0..std::env::var("COUNTED_CALLS").ok().and_then(|calls| calls.parse().ok()).unwrap_or(1)).for_each(|_| call());
 }

@@ -1,7 +1,7 @@
-//! Addresses of a host by its name.
+//! Host name resolution.
 //!
-//! Invariants: works in an empty root, where a static binary has no C library to ask; nothing is cached, since a service
-//! changes with every pod; a lookup ends within a few seconds.
+//! It works in an empty root file system, where a static binary has no C library resolver. Results are not cached,
+//! because a service's addresses change with every pod. A lookup ends within a few seconds.
 
 use std::{
     io,
@@ -11,13 +11,13 @@ use std::{
 
 use hickory_resolver::{TokioResolver, config::ResolverConfig, net::runtime::TokioRuntimeProvider};
 
-/// How long one server may take; each is asked once.
+/// The timeout per name server; each server is queried once.
 const PATIENCE: Duration = Duration::from_secs(2);
 
-/// The addresses that `host` has now, by the system's hosts file and name servers; an address is its own.
+/// Resolves `host` with the system's hosts file and name servers. An IP address resolves to itself.
 ///
 /// # Errors
-/// It has none, or nobody who knows could be asked. Asking again may help.
+/// The host has no address, or no name server responded. A retry may succeed.
 pub async fn lookup(host: &str) -> io::Result<Vec<IpAddr>> {
     if let Ok(address) = host.trim_matches(['[', ']']).parse() {
         return Ok(vec![address]);
@@ -29,16 +29,17 @@ pub async fn lookup(host: &str) -> io::Result<Vec<IpAddr>> {
     Ok(found.iter().collect())
 }
 
-/// The addresses that `name`, as HOST:PORT, has now.
+/// Resolves `name`, given as HOST:PORT, to socket addresses.
 ///
 /// # Errors
-/// `InvalidInput` if it is not HOST:PORT; else as [`lookup`].
+/// `InvalidInput` if `name` is not HOST:PORT; otherwise the errors of [`lookup`].
 pub async fn resolve(name: &str) -> io::Result<Vec<SocketAddr>> {
     if let Ok(address) = name.parse() {
         return Ok(vec![address]);
     }
     let parts = host_and_port(name);
-    let (host, port) = parts.ok_or_else(|| io::Error::new(io::ErrorKind::InvalidInput, "it is not HOST:PORT"))?;
+    let (host, port) =
+        parts.ok_or_else(|| io::Error::new(io::ErrorKind::InvalidInput, "the address is not HOST:PORT"))?;
     Ok(lookup(host).await?.into_iter().map(|ip| SocketAddr::new(ip, port)).collect())
 }
 
@@ -48,7 +49,7 @@ fn host_and_port(name: &str) -> Option<(&str, u16)> {
     (!host.is_empty() && !host.contains(':')).then_some((host, port))
 }
 
-/// A resolver as the system is configured now; one that knows only the hosts file if the system says nothing usable.
+/// A resolver with the current system configuration. If that is unusable, the resolver reads only the hosts file.
 fn resolver() -> io::Result<TokioResolver> {
     let mut builder = TokioResolver::builder_tokio().unwrap_or_else(|_| {
         TokioResolver::builder_with_config(

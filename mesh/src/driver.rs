@@ -1,8 +1,10 @@
-//! The loop of the mesh thread: time and inputs in, packets, links and upcalls out.
+//! The event loop of the mesh thread: it turns timers and inputs into packets, links and handler events.
 //!
-//! Invariants: one loop owns membership, links and the dial policy, so nothing is locked; tasks only tell it what they saw
-//! ([`Input`], a bounded queue; gossip is dropped when it is full, everything else waits, and the loop never waits for a
-//! task); a stop ends every task before `run` returns.
+//! Invariants:
+//! - The loop owns the membership, the links and the dial policy, so none of them needs a lock.
+//! - Tasks report to the loop through a bounded queue of [`Input`]s. When it is full, gossip is dropped and other
+//!   senders wait. The loop never waits for a task.
+//! - Stopping ends every task before `run` returns.
 
 mod dialling;
 mod state;
@@ -35,37 +37,37 @@ use crate::{
     rng::{SplitMix, random_seed},
 };
 
-/// Inputs waiting for the loop. Full: tasks wait, gossip is dropped.
+/// The capacity of the input queue. When it is full, tasks wait and gossip is dropped.
 const INPUTS: usize = 4096;
-/// How long a stop waits for tasks and for the last packets to leave.
+/// How long shutdown waits for tasks to end and for the last packets to be sent.
 const STOP_LIMIT: Duration = Duration::from_millis(500);
 
-/// What tasks and handles tell the loop.
+/// A message from a task or a handle to the driver's event loop.
 #[derive(Debug)]
 pub(crate) enum Input {
-    /// A connection finished its greeting.
+    /// A connection completed its handshake.
     Greeted { greeted: Box<Greeted>, way: Way },
-    /// As above, of a later process of a linked node; whether the earlier one answers.
+    /// A later incarnation of a linked node has connected, and the `earlier` one was probed to see if it is alive.
     Asked { greeted: Box<Greeted>, way: Way, earlier: Arc<Link>, answers: bool },
-    /// A connection came to nothing.
+    /// A connection attempt failed.
     Failed { failure: Failure, way: Way },
     /// The connection of a link ended.
     Closed { link: Arc<Link>, error: ConnectionError },
     /// A gossip packet.
     Packet(Bytes),
-    /// A peer's roster; ours is the answer, if it asked.
+    /// A peer's roster. If the peer started the exchange, the local roster is sent as the reply.
     Roster { body: Bytes, answer: Option<oneshot::Sender<Bytes>> },
-    /// The seeds are at these addresses.
+    /// The resolved addresses of the seeds.
     Seeds(Vec<SocketAddr>),
-    /// Announce that we are going.
+    /// Announce that this node is draining.
     Drain,
-    /// Leave the cluster and tell when that is done.
+    /// Leave the cluster, then notify the sender.
     Leave(oneshot::Sender<()>),
     /// Use these keys from now on.
     Rotate { keys: Box<ClusterKeys>, done: oneshot::Sender<Result<(), RotateError>> },
 }
 
-/// A bound mesh that does not run yet.
+/// A mesh whose socket is bound but whose event loop is not running yet.
 pub struct Driver {
     config: Config,
     bound: Bound,
@@ -110,7 +112,8 @@ pub fn bind(config: Config) -> Result<Driver, BindError> {
     Ok(Driver { config, bound, membership, mesh, inputs, rng })
 }
 
-/// Where peers on this machine reach a socket bound to `address`; the best guess until a peer tells what it sees.
+/// The address at which local peers reach a socket bound to `address`. It is advertised until a peer reports the
+/// observed address.
 fn reachable(address: SocketAddr) -> SocketAddr {
     let ip = match address.ip() {
         ip if !ip.is_unspecified() => ip,
@@ -126,8 +129,8 @@ impl Driver {
         self.mesh.clone()
     }
 
-    /// Runs the mesh until `stop`. All upcalls come from here and from tasks of this runtime, which must be a
-    /// current-thread one: the order of events relies on it.
+    /// Runs the mesh until `stop` is cancelled. All handler calls come from this future and from tasks on its runtime,
+    /// which must be single-threaded to preserve the order of events.
     pub async fn run(self, handler: impl Handler, stop: CancellationToken) -> Result<(), RunError> {
         let Driver { config, bound, membership, mesh, mut inputs, rng } = self;
         let tracker = TaskTracker::new();
@@ -150,13 +153,13 @@ impl Driver {
             tracker.wait().await;
         };
         if tokio::time::timeout(STOP_LIMIT, stopped).await.is_err() {
-            tracing::debug!("some mesh tasks outlived the stop");
+            tracing::debug!("some mesh tasks were still running after shutdown");
         }
         result
     }
 }
 
-/// The loop. Cancel safe in every arm: a receive and a sleep lose nothing.
+/// The event loop. Every `select!` arm is cancel safe.
 async fn turn<H: Handler>(
     state: &mut State<H>,
     inputs: &mut mpsc::Receiver<Input>,
@@ -175,7 +178,7 @@ async fn turn<H: Handler>(
     }
 }
 
-/// Takes connections in and greets them.
+/// Accepts inbound connections and runs their handshakes.
 struct Accepting<H> {
     context: Context<H>,
     limit: Duration,
@@ -183,8 +186,8 @@ struct Accepting<H> {
 }
 
 impl<H: Handler> Accepting<H> {
-    /// Until the endpoint closes. With many half-open connections newcomers must prove their address, with twice as many
-    /// they are refused.
+    /// Accepts until the endpoint closes. Above `half_open` pending handshakes, clients must validate their address; at
+    /// twice that number they are refused.
     async fn run(self, endpoint: Endpoint) {
         let permits = Arc::new(Semaphore::new(2 * self.half_open));
         while let Some(incoming) = endpoint.accept().await {
@@ -196,7 +199,7 @@ impl<H: Handler> Accepting<H> {
                 continue;
             };
             if crowded && incoming.may_retry() && !incoming.remote_address_validated() {
-                // It may fail only for a validated address, which was excluded.
+                // `retry` fails only for a validated address, which the condition above excludes.
                 let _ = incoming.retry();
                 continue;
             }
@@ -216,13 +219,13 @@ impl<H: Handler> Accepting<H> {
                 Ok(greeted) => Input::Greeted { greeted: Box::new(greeted), way },
                 Err(failure) => Input::Failed { failure, way },
             };
-            // The loop may have ended meanwhile.
+            // The event loop may already have ended.
             let _ = inputs.send(input).await;
         }
     }
 }
 
-/// Dials and greets, and tells the loop how it went.
+/// Dials `target`, runs the handshake and reports the result to the event loop.
 pub(crate) async fn dial(
     endpoint: Endpoint,
     target: Target,
@@ -235,6 +238,6 @@ pub(crate) async fn dial(
         Ok(greeted) => Input::Greeted { greeted: Box::new(greeted), way },
         Err(failure) => Input::Failed { failure, way },
     };
-    // The loop may have ended meanwhile.
+    // The event loop may already have ended.
     let _ = inputs.send(input).await;
 }

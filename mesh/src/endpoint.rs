@@ -1,13 +1,13 @@
 //! The UDP socket and the QUIC endpoint on it.
 //!
-//! Invariants: windows are small because each is a promise of memory per peer (`mesh.md` 2.2, `reliability.md` 4.1): a
-//! peer can pin at most the connection window; socket buffers are asked for, and what was granted is known.
+//! Flow control windows are small because they bound memory per peer: a peer can pin at most the connection window. The
+//! socket buffer sizes are requested from the kernel, and the granted sizes are recorded.
 //!
-//! Who gets the line, and why nobody waits for ever: datagrams (gossip) are packed before stream frames; then streams by
-//! priority (`priority`), and streams of one priority in turn, packet by packet (`send_fairness`: without it a stream with
-//! data keeps the line until it has none, whatever waits with a higher priority). The four lanes can fill [`LANE_WINDOWS`],
-//! at the receiver when no lane is ready and at the sender when the path is slow; both [`CONNECTION_WINDOW`] and
-//! [`SEND_WINDOW`] are larger, so a question always finds room.
+//! No kind of traffic starves. Datagrams (gossip) are sent before stream data. Streams are sent by `priority`, and
+//! streams of equal priority take turns packet by packet (`send_fairness`; without it, a stream keeps sending until it
+//! is empty, even if one of higher priority waits). The four lanes can fill [`LANE_WINDOWS`]: at the receiver when no
+//! lane is ready, and at the sender when the path is slow. [`CONNECTION_WINDOW`] and [`SEND_WINDOW`] are both larger,
+//! so a request always has room.
 
 use std::{net::SocketAddr, sync::Arc, time::Duration};
 
@@ -23,29 +23,31 @@ use crate::{
     tls::{self, Crypto, Trust},
 };
 
-/// Buffer asked for in each direction of the socket.
+/// The requested size of the socket's send buffer and of its receive buffer.
 const SOCKET_BUFFER: usize = 8 << 20;
-/// Bytes one stream may have in flight towards us: the credit of a lane.
+/// The receive window of one stream, which is also the flow control credit of a lane.
 const STREAM_WINDOW: u32 = 512 << 10;
-/// What the lanes together may have in flight.
+/// The bytes that all lanes together may have in flight.
 const LANE_WINDOWS: u32 = STREAM_WINDOW * LANES as u32;
-/// What pipes may have in flight at worst: it comes on top of both windows, so that they take nothing from the lanes.
+/// The most bytes that pipes can have in flight. It is added to both windows so that pipes never reduce the lanes'
+/// share.
 #[expect(clippy::cast_possible_truncation, reason = "a few megabytes")]
 const PIPE_WINDOWS: u32 = pipe::WORST as u32;
-/// Bytes one peer may have in flight towards us: half of what is not for pipes is beyond the reach of the lanes.
+/// The receive window of a connection. The lanes can fill only half of the part that is not reserved for pipes.
 const CONNECTION_WINDOW: u32 = (4 << 20) + PIPE_WINDOWS;
-/// Bytes we keep for one peer until it acknowledged them: a third of what is not for pipes is beyond the reach of the lanes.
+/// The unacknowledged bytes buffered for one peer. The lanes can fill only two thirds of the part that is not reserved
+/// for pipes.
 const SEND_WINDOW: u64 = (3 << 20) + PIPE_WINDOWS as u64;
-/// Streams of each kind a peer may have open: five lanes, gossip, and questions.
+/// The streams of each kind that a peer may have open: control, lanes, gossip and requests.
 const STREAMS: u32 = 16;
-/// Streams with two directions: questions and pipes.
+/// The bidirectional streams that a peer may have open: requests and pipes.
 #[expect(clippy::cast_possible_truncation, reason = "a few thousand")]
 const TWO_WAY_STREAMS: u32 = STREAMS + pipe::PIPES as u32;
-/// Gossip packets waiting to be read; the oldest are dropped beyond it.
+/// The bytes of gossip packets waiting to be read; beyond this the oldest are dropped.
 const DATAGRAM_BUFFER: usize = 64 << 10;
-/// First congestion window: a data centre's.
+/// The initial congestion window, sized for a data centre network.
 const INITIAL_WINDOW: u64 = 96 << 10;
-/// Handshakes under way before newcomers must prove their address.
+/// The number of pending handshakes above which clients must validate their address.
 const HALF_OPEN: usize = 100;
 
 const _: () = assert!(
@@ -53,21 +55,21 @@ const _: () = assert!(
         && SEND_WINDOW >= LANE_WINDOWS as u64 + PIPE_WINDOWS as u64 + (1 << 20)
 );
 
-/// What a stream carries, as QUIC orders streams: the higher goes first.
+/// QUIC stream priorities; higher values are sent first.
 pub(crate) mod priority {
-    /// Greetings and what links say about themselves.
+    /// The handshake and the link's own control messages.
     pub(crate) const CONTROL: i32 = 10;
-    /// Questions and answers of at most `request::URGENT` bytes, and rosters.
+    /// Rosters, and requests and replies of at most `request::URGENT` bytes.
     pub(crate) const QUESTION: i32 = 5;
     /// Room frames; QUIC's default.
     pub(crate) const LANE: i32 = 0;
-    /// Pipes: what they carry, clients wait for, but rooms go first.
+    /// Pipes. Clients wait for their data, but room frames go first.
     pub(crate) const PIPE: i32 = -5;
-    /// Larger questions and answers: they take what the lanes leave.
+    /// Larger requests and replies, which use the bandwidth that the lanes leave.
     pub(crate) const BULK: i32 = -10;
 }
 
-/// The endpoint, and whom it lets in.
+/// The QUIC endpoint and the cluster keys that it accepts.
 pub(crate) struct Gate {
     endpoint: Endpoint,
     trust: Trust,
@@ -105,17 +107,17 @@ pub(crate) fn bind(config: &Config) -> Result<Bound, BindError> {
 }
 
 impl Gate {
-    /// To dial and accept by.
+    /// The endpoint for dialling and accepting connections.
     pub(crate) fn endpoint(&self) -> &Endpoint {
         &self.endpoint
     }
 
-    /// Whether a connection made a moment ago, or long ago, would still be made.
+    /// Whether the peer certificate of an established connection is still accepted under the current keys.
     pub(crate) fn accepts(&self, connection: &Connection) -> bool {
         self.trust.accepts(connection)
     }
 
-    /// From now on handshakes are made with these keys. On an error nothing changed.
+    /// Uses `keys` for all future handshakes. On error nothing changes.
     pub(crate) fn rotate(&mut self, keys: &ClusterKeys) -> Result<(), String> {
         let Crypto { server, client, trust } = tls::crypto(keys, self.node)?;
         self.trust = trust;
@@ -150,7 +152,7 @@ impl Gate {
             .send_fairness(true)
             .congestion_controller_factory(Arc::new(congestion))
             .enable_segmentation_offload(self.segmentation_offload)
-            // A timeout beyond what a variable-length integer holds means none.
+            // A timeout too large for a QUIC variable-length integer means no timeout.
             .max_idle_timeout(IdleTimeout::try_from(self.timings.idle).ok());
         transport
     }
@@ -158,7 +160,7 @@ impl Gate {
 
 fn socket(listen: SocketAddr) -> std::io::Result<Socket> {
     let socket = Socket::new(Domain::for_address(listen), Type::DGRAM, Some(Protocol::UDP))?;
-    // The kernel grants what its limits allow; asking for more is no error.
+    // The kernel caps the sizes at its limits without reporting an error.
     socket.set_recv_buffer_size(SOCKET_BUFFER)?;
     socket.set_send_buffer_size(SOCKET_BUFFER)?;
     socket.set_nonblocking(true)?;

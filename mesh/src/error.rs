@@ -1,6 +1,6 @@
-//! What can go wrong in the mesh, one enum per operation.
+//! The errors of the mesh, with one enum per operation.
 //!
-//! Invariants: every variant says what happened to state and what the caller may do.
+//! Each variant documents its effect on state and what the caller can do.
 
 use std::net::SocketAddr;
 
@@ -9,7 +9,7 @@ use crate::NodeId;
 /// The cluster key is unusable; nothing was created.
 #[derive(Debug, thiserror::Error, PartialEq, Eq)]
 pub enum KeyError {
-    /// Fewer than 32 bytes remain after trimming white space. Make a longer one.
+    /// The key has fewer than 32 bytes after trimming white space.
     #[error("the cluster key has {0} bytes, it needs at least 32")]
     TooShort(usize),
     /// One byte repeated: a placeholder, not a secret.
@@ -20,15 +20,15 @@ pub enum KeyError {
 /// [`crate::bind`] failed; nothing is left behind.
 #[derive(Debug, thiserror::Error)]
 pub enum BindError {
-    /// The UDP socket could not be had. Another process may own the port.
+    /// The UDP socket could not be bound. Another process may be using the port.
     #[error("cannot bind the mesh to {address}: {source}")]
     Socket {
-        /// The address asked for.
+        /// The requested address.
         address: SocketAddr,
-        /// What the kernel said.
+        /// The operating system's error.
         source: std::io::Error,
     },
-    /// Certificates could not be made from the cluster key; a defect of this build.
+    /// Certificates could not be derived from the cluster key, which indicates a bug.
     #[error("cannot derive certificates from the cluster key: {0}")]
     Certificate(String),
     /// [`crate::bind`] was called outside a tokio runtime.
@@ -36,59 +36,59 @@ pub enum BindError {
     NoRuntime,
 }
 
-/// [`crate::Driver::run`] ended for a reason other than being told to; all links are closed. The process should exit.
+/// [`crate::Driver::run`] ended without being stopped. All links are closed, and the process should exit.
 #[derive(Debug, thiserror::Error, PartialEq, Eq)]
 pub enum RunError {
-    /// A process with our ordinal and a higher generation is in the cluster; it is the node now, we are not.
+    /// A process with the same ordinal and a higher generation is in the cluster and has replaced this one.
     #[error("this node was started twice: {reason}")]
     Superseded {
-        /// Our ordinal.
+        /// This node's ordinal.
         node: NodeId,
-        /// Who says so, where both processes are, and what to do.
+        /// The source of the report, the addresses of both processes and the remedy.
         reason: String,
     },
-    /// A process with our ordinal and a lower generation is in the cluster and answers: it stays the node, so that two that
-    /// are both restarted whenever they end do not take turns.
+    /// A process with the same ordinal and a lower generation is alive in the cluster. It keeps the ordinal, so that
+    /// two automatically restarted processes do not keep replacing each other.
     #[error("this node was started twice: {reason}")]
     Twin {
-        /// Our ordinal.
+        /// This node's ordinal.
         node: NodeId,
-        /// Who says so, where both processes are, and what to do.
+        /// The source of the report, the addresses of both processes and the remedy.
         reason: String,
     },
-    /// The cluster knows an edition of this very process start that we never announced: another process has our ordinal
-    /// and our generation.
+    /// The cluster knows an edition of this incarnation that this process never announced, so another process has the
+    /// same ordinal and generation.
     #[error("node {node} is announced as edition {edition}, which is not ours: this node name is started twice")]
     StartedTwice {
-        /// Our ordinal.
+        /// This node's ordinal.
         node: NodeId,
-        /// What the other process announced.
+        /// The edition that the other process announced.
         edition: u16,
     },
 }
 
-/// [`crate::Mesh::rotate`] failed; the keys are the old ones.
+/// [`crate::Mesh::rotate`] failed; the previous keys remain in use.
 #[derive(Debug, thiserror::Error, PartialEq, Eq)]
 pub enum RotateError {
-    /// Certificates could not be made from the keys; a defect of this build.
+    /// Certificates could not be derived from the keys, which indicates a bug.
     #[error("cannot derive certificates from the cluster keys: {0}")]
     Certificate(String),
     /// The driver has ended or never ran.
-    #[error("the mesh does not run")]
+    #[error("the mesh is not running")]
     Ended,
 }
 
-/// A frame was not queued; nothing was sent. Repeating is safe.
+/// A frame was not queued and nothing was sent, so a retry is safe.
 #[derive(Debug, Clone, Copy, thiserror::Error, PartialEq, Eq)]
 pub enum SendError {
-    /// There is no link to that node now, or it is ourselves, or the lane does not exist. Wait for `LinkUp`.
+    /// There is no link to that node, it is the local node, or the lane does not exist. Wait for `LinkUp`.
     #[error("no link to that node")]
     NoLink,
     /// The lane holds [`crate::LANE_SOFT_BYTES`] or more. Slow down, try later.
     #[error("the lane to that node is full")]
     Full,
     /// The frame is larger than [`crate::MAX_MESSAGE`]. It will never fit.
-    #[error("the frame is larger than a lane takes")]
+    #[error("the frame exceeds the maximum message size")]
     TooLarge,
 }
 
@@ -96,29 +96,29 @@ pub enum SendError {
 #[derive(Debug, thiserror::Error, PartialEq, Eq)]
 #[error("{} frames of the batch were not queued", failures.len())]
 pub struct BatchError {
-    /// Index in the batch and why, ascending.
+    /// The index in the batch and the error of each failed frame, in ascending order.
     pub failures: Vec<(usize, SendError)>,
 }
 
-/// A request brought no answer. Whether the peer acted on it is unknown except where said.
+/// A request got no reply. Unless the variant states otherwise, the peer may have processed it.
 #[derive(Debug, Clone, Copy, thiserror::Error, PartialEq, Eq)]
 pub enum RequestError {
-    /// No link to that node; the peer saw nothing.
+    /// There is no link to that node; nothing was sent.
     #[error("no link to that node")]
     NoLink,
-    /// Too many requests wait for that peer already; the peer saw nothing.
+    /// Too many requests to that peer are pending; nothing was sent.
     #[error("too many requests are waiting for that node")]
     Full,
-    /// The body is larger than [`crate::MAX_REQUEST`]; the peer saw nothing.
+    /// The body is larger than [`crate::MAX_REQUEST`]; nothing was sent.
     #[error("the request is larger than the limit")]
     TooLarge,
-    /// The peer dropped the request or its answer was too large.
-    #[error("the node refused to answer")]
+    /// The peer dropped the request, or its reply was too large.
+    #[error("the node refused the request")]
     Refused,
-    /// No answer in time.
+    /// No reply arrived within the timeout.
     #[error("the node did not answer in time")]
     Timeout,
-    /// The link broke meanwhile.
-    #[error("the link broke before the answer")]
+    /// The link closed before the reply arrived.
+    #[error("the link closed before the reply arrived")]
     LinkLost,
 }

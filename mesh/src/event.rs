@@ -1,7 +1,9 @@
-//! Upcalls from the mesh to the gateway.
+//! The events that the mesh delivers to the gateway.
 //!
-//! Invariants: all come from the mesh thread; per peer they are in order; `LinkUp` and `LinkDown` of a node alternate strictly,
-//! beginning with `LinkUp`; no `Frame`, `Request` or `Pipe` of a link comes before its `LinkUp` or after its `LinkDown`.
+//! Invariants:
+//! - All events come from the mesh thread, in order for each peer.
+//! - `LinkUp` and `LinkDown` of a node alternate strictly, starting with `LinkUp`.
+//! - No `Frame`, `Request` or `Pipe` of a link comes before its `LinkUp` or after its `LinkDown`.
 
 use std::{future::Future, sync::Arc};
 
@@ -10,30 +12,31 @@ use tokio::sync::oneshot;
 
 use crate::{NodeId, Pipe, View};
 
-/// Something happened in the cluster.
+/// An event that the mesh delivers to its [`Handler`].
 #[derive(Debug)]
 pub enum Event {
-    /// The cluster as we see it changed (after 300 ms without further change); the first comes at the start of `run`.
+    /// The local view of the cluster changed, and then stayed unchanged for 300 ms. The first view is delivered when
+    /// `run` starts.
     View(Arc<View>),
-    /// Frames can be sent to this process of the node. It may come before the view that has the node, and after one that
-    /// has it.
+    /// Frames can now be sent to this incarnation of the node. The event may come before or after the first view that
+    /// contains the node.
     LinkUp {
         /// The peer.
         node: NodeId,
-        /// Its process start.
+        /// The peer's generation.
         generation: u64,
     },
-    /// The link is gone and with it every frame that was queued or in flight. The node may be alive nevertheless.
+    /// The link closed, and all of its queued and in-flight frames are lost. The node may still be alive.
     LinkDown {
         /// The peer.
         node: NodeId,
-        /// The generation told at `LinkUp`.
+        /// The generation reported by `LinkUp`.
         generation: u64,
-        /// Why, for the log.
+        /// The cause, for the log.
         reason: String,
     },
-    /// A frame as the peer gave it to `send`. The bytes share a block of up to 64 KiB with their neighbours: copy what
-    /// shall be kept for long alone.
+    /// A frame that the peer passed to `send`. It shares a buffer of up to 64 KiB with neighbouring frames, so copy
+    /// data that is retained for long.
     Frame {
         /// The sender.
         from: NodeId,
@@ -42,46 +45,47 @@ pub enum Event {
         /// The frame.
         frame: Bytes,
     },
-    /// A question. Drop the responder to refuse it.
+    /// A request from a peer. Drop the responder to refuse it.
     Request {
-        /// The asker.
+        /// The requesting node.
         from: NodeId,
-        /// The question.
+        /// The request body.
         body: Bytes,
-        /// Takes the answer.
+        /// Sends the reply.
         responder: Responder,
     },
     /// A pipe that the peer opened. Drop it to refuse it.
     Pipe {
-        /// Who opened it.
+        /// The node that opened the pipe.
         from: NodeId,
-        /// What the peer says it is for, at most [`crate::MAX_HEAD`] bytes.
+        /// Application data that describes the pipe's purpose, at most [`crate::MAX_HEAD`] bytes.
         head: Bytes,
         /// The pipe. It may be used on any thread.
         pipe: Box<Pipe>,
     },
 }
 
-/// What the gateway implements to hear from the mesh.
+/// Receives the events of the mesh. The gateway implements it.
 pub trait Handler: Send + Sync + 'static {
-    /// Takes one event. Called on the mesh thread: must not block.
+    /// Handles one event. It is called on the mesh thread and must not block.
     fn handle(&self, event: Event);
 
-    /// Completes when frames of `lane` can be taken. While it is pending the lane is not read and QUIC's flow control slows
-    /// the senders down. Cancel safe: it is dropped when the link breaks.
+    /// Completes when the handler can accept frames of `lane`. While it is pending the lane is not read, and QUIC flow
+    /// control applies backpressure to the senders. It must be cancel safe: it is dropped when the link closes.
     fn ready(&self, lane: u8) -> impl Future<Output = ()> + Send;
 }
 
-/// Answers one request, from any thread. Dropped without an answer, the asker gets `Refused`.
+/// Replies to one request, from any thread. If it is dropped without a reply, the requester gets `Refused`.
 #[derive(Debug)]
 pub struct Responder {
     pub(crate) answer: oneshot::Sender<Bytes>,
 }
 
 impl Responder {
-    /// Sends the answer, at most [`crate::MAX_MESSAGE`] bytes (a larger one refuses). If the asker is gone nothing happens.
+    /// Sends the reply. A body larger than [`crate::MAX_MESSAGE`] refuses the request. Does nothing if the requester is
+    /// gone.
     pub fn answer(self, body: Bytes) {
-        // The asker may have given up; that is its right and no error of ours.
+        // The requester may have cancelled, which is not an error.
         let _ = self.answer.send(body);
     }
 }

@@ -1,7 +1,7 @@
-//! What the fuzzer feeds with bytes of a peer (`cargo xtask fuzz`); compiled for it only.
+//! Fuzz targets for the decoders of peer input (`cargo xtask fuzz`); compiled only for fuzzing.
 //!
-//! Invariants: every function takes any bytes; what a decoder accepts it writes again as something that reads the same,
-//! and where a stream is cut into pieces changes nothing.
+//! Every function accepts arbitrary bytes. A decoded value must survive a round trip through its encoder, and the way a
+//! stream is split into chunks must not affect the result.
 
 use bytes::{BufMut, Bytes, BytesMut};
 use foca::Codec;
@@ -22,25 +22,25 @@ use crate::{
     },
 };
 
-/// Largest body of the streams that are cut here.
+/// The maximum frame body size for the fuzzed streams.
 const BODY_MAX: usize = 512;
 
-/// Frames of a stream: the first byte says where the stream is torn.
+/// Fuzzes the stream frame decoder. The first byte selects where the stream is split.
 ///
 /// # Panics
-/// A decoder broke an invariant.
+/// If a decoder violates an invariant.
 pub fn frames(data: &[u8]) {
     let Some((at, stream)) = data.split_first() else { return };
     let (start, end) = stream.split_at(usize::from(*at).min(stream.len()));
     let whole = cut(&[stream]);
-    assert_eq!(whole, cut(&[start, end]), "torn at {at}");
+    assert_eq!(whole, cut(&[start, end]), "split at {at}");
     for (kind, body) in &whole.0 {
         assert!(body.len() <= BODY_MAX);
         assert_eq!(cut(&[&header::frame(*kind, body)]), (vec![(*kind, body.clone())], None));
     }
 }
 
-/// All frames of the pieces, and what ended them.
+/// Decodes the chunks of a stream into its frames and the error that ended it, if any.
 fn cut(pieces: &[&[u8]]) -> (Vec<(Kind, Bytes)>, Option<FrameError>) {
     let (mut decoder, mut frames) = (header::Decoder::new(BODY_MAX), Vec::new());
     for piece in pieces {
@@ -56,10 +56,10 @@ fn cut(pieces: &[&[u8]]) -> (Vec<(Kind, Bytes)>, Option<FrameError>) {
     (frames, None)
 }
 
-/// What links say themselves: the first byte chooses between hello, roster and a packet of gossip.
+/// Fuzzes the link control messages. The first byte selects a hello, a roster or a gossip packet.
 ///
 /// # Panics
-/// A decoder broke an invariant.
+/// If a decoder violates an invariant.
 pub fn control(data: &[u8]) {
     let Some((choice, body)) = data.split_first() else { return };
     let body = Bytes::copy_from_slice(body);
@@ -88,32 +88,32 @@ fn gossip(mut body: Bytes) -> Result<Gossip, CodecError> {
     Ok((header, members))
 }
 
-/// What was read, written and read again is written the same: a name that is too long or no UTF-8 changes once.
+/// Asserts that the encoding is stable after one round trip, which may alter a name that is too long or not UTF-8.
 fn settles<T, E: std::fmt::Debug>(body: &Bytes, decode: impl Fn(Bytes) -> Result<T, E>, encode: impl Fn(&T) -> Bytes) {
     let Ok(value) = decode(body.clone()) else { return };
     let written = encode(&value);
     match decode(written.clone()) {
         Ok(again) => assert_eq!(encode(&again), written),
-        Err(error) => panic!("{error:?} in what was written from {body:?}"),
+        Err(error) => panic!("{error:?} when decoding the re-encoded form of {body:?}"),
     }
 }
 
-/// Messages of lanes and requests.
+/// Fuzzes the decoders of lane messages and requests.
 ///
 /// # Panics
-/// A decoder broke an invariant.
+/// If a decoder violates an invariant.
 pub fn messages(data: &[u8]) {
     let bytes = Bytes::copy_from_slice(data);
     let address = Address::peek(&bytes);
     match LaneMessage::decode(&bytes) {
         Ok(LaneMessage::Frame(frame)) => {
             assert_eq!(address, Ok(Address::Slot(u16::from_be_bytes([data[4], data[5]]))));
-            assert_eq!(frame.encode(), bytes, "a frame has one form");
+            assert_eq!(frame.encode(), bytes, "a frame has exactly one encoding");
             assert_eq!(Frame::decode(frame.encode()), Ok(frame));
         }
         Ok(LaneMessage::Keep(term, frame)) => {
             assert_eq!(address, Ok(Address::Slot(frame.slot)));
-            assert_eq!(triple::encode_keep(term, &frame), bytes, "a frame to keep has one form");
+            assert_eq!(triple::encode_keep(term, &frame), bytes, "a replicated frame has exactly one encoding");
         }
         Ok(LaneMessage::Control(control)) => {
             let written = control.encode();
@@ -127,7 +127,7 @@ pub fn messages(data: &[u8]) {
     }
     if let Ok(direct) = Direct::decode(bytes.clone()) {
         assert!(Direct::is(&bytes));
-        assert_eq!(direct.encode(), bytes, "an event for one socket has one form");
+        assert_eq!(direct.encode(), bytes, "an event for one socket has exactly one encoding");
     }
     slot::assert_one_page(bytes);
     if let Ok(errand) = Errand::decode(data) {

@@ -1,8 +1,10 @@
-//! From a dialled or accepted connection to a peer whose name is proved.
+//! The handshake that turns a dialled or accepted connection into an authenticated peer.
 //!
-//! Invariants: nothing is read before the handshake proved the cluster key; the hello is read with a small limit and a
-//! deadline; the certificate must carry the ordinal the hello claims, and the ordinal we meant to reach. The lower ordinal
-//! opens: the higher side of a connection comes out of here only after `Open`.
+//! Invariants:
+//! - Nothing is read before the TLS handshake has proved that the peer holds the cluster key.
+//! - The hello is read with a small size limit and a deadline.
+//! - The certificate must name the ordinal in the hello, which must also be the ordinal that was dialled.
+//! - The lower ordinal chooses the link: the higher side completes its handshake only after it receives `Open`.
 
 use std::{cmp::Ordering, net::SocketAddr, time::Duration};
 
@@ -22,26 +24,26 @@ use crate::{
     },
 };
 
-/// How a connection came to be.
+/// Which side initiated a connection.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Way {
-    /// We dialled it.
+    /// This node dialled the target.
     Dialled(Target),
-    /// It came from here.
+    /// This node accepted the connection from that address.
     Accepted(SocketAddr),
 }
 
-/// Something we dialled.
+/// The destination of an outbound connection.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Target {
-    /// Whom we meant to reach; a seed may be anyone.
+    /// The expected node; `None` for a seed, which may be any node.
     pub(crate) node: Option<NodeId>,
-    /// Where.
+    /// The address to dial.
     pub(crate) addr: SocketAddr,
 }
 
 impl Way {
-    /// What was dialled, if we did.
+    /// The dialled target, if the connection is outbound.
     pub(crate) fn target(self) -> Option<Target> {
         match self {
             Way::Dialled(target) => Some(target),
@@ -50,15 +52,16 @@ impl Way {
     }
 }
 
-/// Who speaks.
+/// The local side of a handshake.
 #[derive(Clone, Debug)]
 pub(crate) struct Speaker {
     pub(crate) me: Identity,
-    /// Whether some peer took us in: then an earlier process of our node has to stop, else it is us.
+    /// Whether this process has a link to any peer. If so, an earlier incarnation of this node must stop; otherwise
+    /// this process must.
     pub(crate) linked: bool,
 }
 
-/// A connection whose peer is known.
+/// A connection whose peer has been authenticated.
 #[derive(Debug)]
 pub(crate) struct Greeted {
     pub(crate) connection: Connection,
@@ -66,7 +69,7 @@ pub(crate) struct Greeted {
     pub(crate) control: Control,
 }
 
-/// The control stream of a connection, both ways.
+/// The control streams of a connection, one in each direction.
 #[derive(Debug)]
 pub(crate) struct Control {
     pub(crate) send: SendStream,
@@ -74,7 +77,7 @@ pub(crate) struct Control {
     pub(crate) decoder: Decoder,
 }
 
-/// Dials an address and greets. `node` is whom we mean to reach; a seed may be anyone.
+/// Dials `addr` and runs the handshake. `node` is the expected peer; `None` for a seed, which may be any node.
 pub(crate) async fn dial(
     endpoint: Endpoint,
     addr: SocketAddr,
@@ -84,14 +87,15 @@ pub(crate) async fn dial(
 ) -> Result<Greeted, Failure> {
     let name = node.map_or_else(|| tls::ANY_NODE.to_owned(), tls::name_of);
     let connecting = endpoint.connect(addr, &name).map_err(|error| Failure::new(FailureKind::Silent, error))?;
-    let connection = timeout(limit, connecting).await.map_err(|_| Failure::new(FailureKind::Silent, "no answer"))??;
+    let connection =
+        timeout(limit, connecting).await.map_err(|_| Failure::new(FailureKind::Silent, "connection timed out"))??;
     greet(connection, node, speaker, true, limit).await
 }
 
-/// Accepts a connection and greets.
+/// Accepts a connection and runs the handshake.
 pub(crate) async fn accept(incoming: Incoming, speaker: Speaker, limit: Duration) -> Result<Greeted, Failure> {
     let connecting = incoming.accept()?;
-    let connection = timeout(limit, connecting).await.map_err(|_| Failure::late("handshake took too long"))??;
+    let connection = timeout(limit, connecting).await.map_err(|_| Failure::late("TLS handshake timed out"))??;
     greet(connection, None, speaker, false, limit).await
 }
 
@@ -132,13 +136,13 @@ fn too_late(connection: &Connection) -> Failure {
 }
 
 enum Refusal {
-    /// The connection broke, or the peer closes it.
+    /// The connection was lost, or the peer is closing it.
     Lost,
-    /// We close it, and the code is for both.
+    /// This node closes the connection, and the code applies to both sides.
     Ours(CloseCode, String),
-    /// We close it, and the code is for the peer alone.
+    /// This node closes the connection, and the code applies only to the peer.
     Theirs(CloseCode, String),
-    /// The peer is our node, started before us, and we stop.
+    /// The peer is an earlier incarnation of this node, and this process must stop.
     Twin(String),
 }
 
@@ -176,8 +180,9 @@ async fn exchange(
     Ok((hello, Control { send, recv, decoder }))
 }
 
-/// Two processes of one node met. The later one decides, so that they never stop each other: one that a peer took in goes
-/// on (the earlier was silent long enough to be replaced, or was replaced elsewhere), one that nobody knows yet steps back.
+/// Resolves a connection between two processes with the same ordinal. Only the later one decides, so they never stop
+/// each other. If it already has a link it keeps running, because the earlier one has been replaced; otherwise it
+/// stops.
 fn meet_ourselves(speaker: &Speaker, peer: &Identity) -> Refusal {
     let Speaker { me, linked } = speaker;
     match me.generation.cmp(&peer.generation) {
@@ -188,7 +193,7 @@ fn meet_ourselves(speaker: &Speaker, peer: &Identity) -> Refusal {
     }
 }
 
-/// What a process is told that was replaced by a later one.
+/// The close reason sent to a process that a later incarnation has replaced.
 pub(crate) fn superseded(later: &Identity, earlier: &Identity) -> String {
     format!(
         "{} (node {}) was started again at {}, later than the process at {}; {ADVICE}{GENERATION_LABEL}{}",
@@ -208,7 +213,7 @@ impl RunError {
     }
 }
 
-/// What a process is told whose node runs already.
+/// The close reason sent to a process whose node is already running.
 pub(crate) fn twin(earlier: &Identity, later: &Identity) -> String {
     format!(
         "{} (node {}) runs already at {} and answers, so the process at {} must stop; {ADVICE}",
@@ -220,7 +225,7 @@ const ADVICE: &str = "run it once, or give one of the two a name and cluster.ord
 
 async fn say(connection: &Connection, hello: bytes::Bytes) -> Result<SendStream, Refusal> {
     let mut send = connection.open_uni().await.map_err(|_| Refusal::Lost)?;
-    // A stream just opened cannot be closed; if it is, the write says so.
+    // This fails only on a closed stream, which the write below reports.
     let _ = send.set_priority(priority::CONTROL);
     send.write_chunk(hello).await.map_err(|_| Refusal::Lost)?;
     Ok(send)

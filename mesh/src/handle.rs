@@ -1,6 +1,6 @@
-//! The mesh as the rest of the process holds it: send, ask, look.
+//! The handle through which other threads send frames and requests and inspect the mesh.
 //!
-//! Invariants: usable from any thread; sending never blocks and never waits; what it shows may be a moment old.
+//! It is usable from any thread. Sending never blocks or waits. The state that it reports may be slightly stale.
 
 use std::{
     collections::BTreeMap,
@@ -23,14 +23,14 @@ use crate::{
     refusals::Refusals,
 };
 
-/// Sends and asks; a cheap clone for every thread.
+/// A cheaply cloneable handle for sending frames and requests from any thread.
 #[derive(Clone, Debug)]
 pub struct Mesh {
     pub(crate) shared: Arc<Shared>,
     pub(crate) inputs: mpsc::Sender<Input>,
 }
 
-/// What driver, tasks and handles share.
+/// The state shared by the driver, its tasks and the handles.
 #[derive(Debug)]
 pub(crate) struct Shared {
     pub(crate) me: ArcSwap<Identity>,
@@ -47,26 +47,26 @@ pub(crate) struct Shared {
 /// Whether frames can be sent to a member.
 #[derive(Copy, Clone, PartialEq, Eq, Debug)]
 pub enum LinkState {
-    /// They can.
+    /// The link is established.
     Up,
     /// The member is known and alive, but there is no link to it now.
     Missing,
 }
 
-/// One lane of a link, our half of it. Counters start at zero with every new link.
+/// The local counters of one lane of a link. They start at zero with every new link.
 #[derive(Clone, Copy, Default, PartialEq, Eq, Debug)]
 pub struct LaneInfo {
-    /// Bytes waiting, at most [`crate::LANE_HARD_BYTES`] apart from frames beyond [`crate::MAX_FRAME`].
+    /// Queued bytes: at most [`crate::LANE_HARD_BYTES`], not counting frames larger than [`crate::MAX_FRAME`].
     pub queued_bytes: usize,
-    /// Frames refused because it was full.
+    /// Frames refused because the lane was full.
     pub refused: u64,
     /// Application frames handed to QUIC.
     pub sent_frames: u64,
-    /// Their bytes, without headers.
+    /// Bytes of the sent frames, without headers.
     pub sent_bytes: u64,
     /// Application frames received.
     pub received_frames: u64,
-    /// Their bytes, without headers.
+    /// Bytes of the received frames, without headers.
     pub received_bytes: u64,
 }
 
@@ -83,15 +83,15 @@ impl LaneInfo {
 pub struct LinkInfo {
     /// The peer.
     pub node: NodeId,
-    /// Whether the link is there; everything below is zero if not.
+    /// Whether the link is established. If it is not, all counters are zero.
     pub state: LinkState,
-    /// Where the peer is reached.
+    /// The peer's address.
     pub addr: SocketAddr,
-    /// Smoothed round trip.
+    /// The smoothed round-trip time.
     pub rtt: Duration,
-    /// Each lane, by its number.
+    /// The counters of each lane, indexed by lane number.
     pub lanes: [LaneInfo; LANES as usize],
-    /// UDP datagrams sent for this link, everything included.
+    /// UDP datagrams of all kinds sent for this link.
     pub sent_packets: u64,
     /// UDP datagrams received for this link.
     pub received_packets: u64,
@@ -100,7 +100,7 @@ pub struct LinkInfo {
 }
 
 impl LinkInfo {
-    /// One figure of all lanes together.
+    /// The sum of one counter over all lanes.
     pub fn sum(&self, figure: impl Fn(&LaneInfo) -> u64) -> u64 {
         self.lanes.iter().map(figure).sum()
     }
@@ -113,41 +113,41 @@ pub struct Stats {
     pub links_up: u64,
     /// Links that broke or were replaced.
     pub links_down: u64,
-    /// Dials begun.
+    /// Outbound connection attempts.
     pub dials: u64,
-    /// Dials that came to nothing.
+    /// Outbound connection attempts that failed.
     pub dials_failed: u64,
-    /// Inbound connections that came to nothing.
+    /// Inbound connections whose handshake failed.
     pub accepts_failed: u64,
-    /// Inbound connections turned away because too many were half open.
+    /// Inbound connections refused because too many handshakes were pending.
     pub accepts_refused: u64,
     /// Gossip packets sent.
     pub gossip_sent: u64,
     /// Gossip packets received.
     pub gossip_received: u64,
-    /// Gossip packets that had no link to go by.
+    /// Gossip packets dropped because there was no link to their destination.
     pub gossip_unsent: u64,
-    /// Gossip packets or rosters that could not be read.
+    /// Gossip packets or rosters that could not be decoded.
     pub gossip_malformed: u64,
     /// Rosters exchanged.
     pub rosters: u64,
     /// Views published.
     pub views: u64,
-    /// Times the cluster declared us down and we came back.
+    /// Times this node rejoined after the cluster had declared it down.
     pub renewals: u64,
-    /// Members that did not answer a probe, neither to us nor to others that we had ask them.
+    /// Times a member failed both the direct and the indirect probe.
     pub probes_failed: u64,
-    /// Milliseconds our timers were late when they last were so late that we stopped judging others; zero while in time.
+    /// The timer lag, in milliseconds, that paused failure detection; zero while it is not paused.
     pub lag_ms: u64,
     /// Frames refused because a lane was full.
     pub frames_refused: u64,
-    /// Frames of a kind or version we do not know, which their sender allowed to skip.
+    /// Frames of an unknown kind or version that the sender marked as skippable.
     pub frames_skipped: u64,
     /// Bytes sent through pipes.
     pub pipe_bytes_sent: u64,
     /// Bytes received through pipes.
     pub pipe_bytes_received: u64,
-    /// What was refused of peers and strangers, in the order of [`RefusalReason::ALL`].
+    /// Refused connections and messages, in the order of [`RefusalReason::ALL`].
     pub refused: [u64; RefusalReason::ALL.len()],
     /// Receive buffer the kernel granted, in bytes.
     pub receive_buffer: u64,
@@ -157,7 +157,7 @@ pub struct Stats {
 
 macro_rules! counters {
     ($($name:ident),*) => {
-        /// The changing part of [`Stats`].
+        /// The atomic counters behind [`Stats`].
         #[derive(Debug, Default)]
         pub(crate) struct Counters {
             $(pub(crate) $name: AtomicU64,)*
@@ -193,30 +193,30 @@ counters!(
     pipe_bytes_received
 );
 
-/// So many more.
+/// Adds `number` to a counter.
 pub(crate) fn add(counter: &AtomicU64, number: usize) {
     counter.fetch_add(u64::try_from(number).unwrap_or(0), Relaxed);
 }
 
-/// One more.
+/// Increments a counter.
 pub(crate) fn count(counter: &AtomicU64) {
     counter.fetch_add(1, Relaxed);
 }
 
 impl Stats {
-    /// How often something was refused for this reason.
+    /// The number of refusals with this reason.
     pub fn refused_for(&self, reason: RefusalReason) -> u64 {
         self.refused[reason as usize]
     }
 }
 
 impl Shared {
-    /// So many frames were skipped.
+    /// Counts skipped frames.
     pub(crate) fn skipped(&self, frames: u64) {
         self.counters.frames_skipped.fetch_add(frames, Relaxed);
     }
 
-    /// Ourselves, as we greet now.
+    /// The local side of a handshake that starts now.
     pub(crate) fn speaker(&self) -> Speaker {
         Speaker { me: Identity::clone(&self.me.load()), linked: !self.links.load().is_empty() }
     }
@@ -242,8 +242,8 @@ impl Mesh {
         if failures.is_empty() { Ok(()) } else { Err(BatchError { failures }) }
     }
 
-    /// As `send_batch`, for frames that may be lost: only lanes with room to spare ([`crate::LANE_SPARE_BYTES`]) take them.
-    /// How many were not queued.
+    /// Like `send_batch`, for frames that may be lost: a lane accepts them only below [`crate::LANE_SPARE_BYTES`].
+    /// Returns the number of frames that were not queued.
     pub fn send_spare(&self, batch: Vec<(NodeId, u8, Bytes)>) -> usize {
         let links = self.shared.links.load();
         let lost = |(to, lane, frame): (NodeId, u8, Bytes)| {
@@ -253,7 +253,7 @@ impl Mesh {
         batch.into_iter().map(lost).filter(|lost| *lost).count()
     }
 
-    /// Bytes that wait in a lane to a node; 0 where there is no link.
+    /// The bytes queued in a lane to a node; 0 if there is no link.
     pub fn queued_bytes(&self, to: NodeId, lane: u8) -> usize {
         self.shared.links.load().get(&to).and_then(|link| link.lane(lane)).map_or(0, Lane::queued_bytes)
     }
@@ -269,7 +269,8 @@ impl Mesh {
         self.shared.links.load().get(&from).and_then(|link| link.lane(lane)).map_or(0, |lane| lane.received.read().1)
     }
 
-    /// Asks a node and waits for its answer. Dropping the future withdraws the question, which the peer may have seen.
+    /// Sends a request to a node and waits for the reply. Dropping the future cancels the request, which the peer may
+    /// already have received.
     pub fn request(
         &self,
         to: NodeId,
@@ -281,12 +282,13 @@ impl Mesh {
         async move { asked?.await.unwrap_or(Err(RequestError::LinkLost)) }
     }
 
-    /// The life of a node that we have a link to.
+    /// The generation of a node, if there is a link to it.
     pub fn generation(&self, node: NodeId) -> Option<u64> {
         self.shared.links.load().get(&node).map(|link| link.peer.generation)
     }
 
-    /// Opens a pipe to a node, whose handler hears `head`. Dropping the future withdraws it, which the peer may have seen.
+    /// Opens a pipe to a node, whose handler receives `head`. Dropping the future cancels the pipe, which the peer may
+    /// already have received.
     pub fn open_pipe(
         &self,
         to: NodeId,
@@ -297,7 +299,7 @@ impl Mesh {
         async move { pipe::open(link.ok_or(PipeError::NoLink)?, shared, what, head).await }
     }
 
-    /// The cluster as we last saw it.
+    /// The latest view of the cluster.
     pub fn view(&self) -> Arc<View> {
         self.shared.view.load_full()
     }
@@ -317,32 +319,34 @@ impl Mesh {
         infos.into_values().collect()
     }
 
-    /// The address the mesh is bound to, with the port the kernel gave.
+    /// The address that the mesh is bound to, including the port that the kernel assigned.
     pub fn address(&self) -> SocketAddr {
         self.shared.address
     }
 
-    /// Announces that this node is going: it owns no slots in any new view, and stays linked. Ends with the process only.
+    /// Announces that this node is draining: it stays linked but owns no slots in any new view. Draining lasts until
+    /// the process exits.
     pub async fn drain(&self) {
-        // Without a driver there is nobody to tell.
+        // If the driver has ended, there is nothing to announce.
         let _ = self.inputs.send(Input::Drain).await;
     }
 
-    /// Tells everyone that this node leaves the cluster, and closes the links `Timings::leave` later. Returns at once if the
-    /// driver has ended; a driver that never runs never leaves.
+    /// Announces that this node leaves the cluster, and closes the links after `Timings::leave`. Returns immediately if
+    /// the driver has ended, and never returns if the driver is never run.
     pub async fn leave(&self) {
         let (done, left) = oneshot::channel();
         if self.inputs.send(Input::Leave(done)).await.is_ok() {
-            // An error means that the driver ended, and so we left.
+            // An error means that the driver has ended, so the node has left.
             let _ = left.await;
         }
     }
 
-    /// Changes the cluster keys while everything runs. Links whose peer proved a key that is not among them are closed, and
-    /// made anew at once with one that both sides know; the others stay. On an error nothing changed.
+    /// Rotates the cluster keys without a restart. Links authenticated with a key that is not in `keys` are closed and
+    /// immediately re-established with a common key; other links stay open. On error nothing changes.
     ///
-    /// To change the key of a cluster: every node gets the new key with the old one as `previous`, in any order; when all
-    /// have both, every node gets the new one alone. A node started later needs only what the others accept.
+    /// To rotate the key of a cluster, first give every node, in any order, the new key with the old one as `previous`.
+    /// When all nodes have both, give every node only the new key. A node started later needs only a key that the
+    /// others accept.
     pub async fn rotate(&self, keys: ClusterKeys) -> Result<(), RotateError> {
         let (done, rotated) = oneshot::channel();
         self.inputs.send(Input::Rotate { keys: Box::new(keys), done }).await.map_err(|_| RotateError::Ended)?;

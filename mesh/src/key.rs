@@ -1,13 +1,14 @@
-//! The cluster key: one secret from which every other secret of the cluster is derived.
+//! The cluster key, from which every other secret of the cluster is derived.
 //!
-//! Invariants: at least 32 bytes that are not one byte repeated; never shown; two labels give unrelated secrets.
+//! A key has at least 32 bytes, which must not all be equal. It is never printed. Different labels derive unrelated
+//! secrets.
 
 use hkdf::Hkdf;
 use sha2::Sha256;
 
 use crate::KeyError;
 
-/// Fewest bytes of key material (`reliability.md` 4.5).
+/// The minimum length of the key material in bytes.
 const MIN_BYTES: usize = 32;
 
 /// The secret all nodes of a cluster share.
@@ -15,7 +16,7 @@ const MIN_BYTES: usize = 32;
 pub struct ClusterKey(Hkdf<Sha256>);
 
 impl ClusterKey {
-    /// Takes key material as it lies in a file; white space around it is not part of it.
+    /// Creates a key from the contents of a key file, ignoring surrounding white space.
     pub fn from_bytes(bytes: &[u8]) -> Result<ClusterKey, KeyError> {
         let material = bytes.trim_ascii();
         if material.len() < MIN_BYTES {
@@ -30,7 +31,7 @@ impl ClusterKey {
     /// The 32-byte secret named `label`; the same on every node (HKDF-SHA256, RFC 5869).
     pub fn derive(&self, label: &str) -> [u8; 32] {
         let mut secret = [0; 32];
-        // Expansion fails only beyond 255 hash lengths; one is asked for.
+        // Expansion fails only for outputs longer than 255 hash lengths; this output is one hash length.
         let expanded = self.0.expand(label.as_bytes(), &mut secret);
         debug_assert!(expanded.is_ok());
         secret
@@ -38,7 +39,7 @@ impl ClusterKey {
 }
 
 impl ClusterKey {
-    /// Tells keys apart without telling them: 16 hexadecimal digits, the same on every node.
+    /// A fingerprint that identifies the key without revealing it: 16 hexadecimal digits, the same on every node.
     pub fn name(&self) -> String {
         let secret = self.derive("mesh key name");
         secret[..8].iter().map(|byte| format!("{byte:02x}")).collect()
@@ -51,20 +52,20 @@ impl std::fmt::Debug for ClusterKey {
     }
 }
 
-/// The keys a node accepts from its peers: one, or two while the cluster changes from one to the other.
+/// The keys that a node accepts from its peers: one, or two during a key rotation.
 ///
-/// Nodes need not change in step: each side of a handshake names the keys it accepts, and the other shows a certificate of
-/// the newest that both know ([`crate::Mesh::rotate`]).
+/// Nodes need not rotate at the same time. Each side of a handshake lists the keys that it accepts, and the other side
+/// presents a certificate for the newest common key ([`crate::Mesh::rotate`]).
 #[derive(Clone, Debug)]
 pub struct ClusterKeys {
-    /// The one to use where the peer accepts it.
+    /// The preferred key, used with every peer that accepts it.
     pub current: ClusterKey,
-    /// Accepted still, and used with peers that know no newer one.
+    /// An older key that is still accepted, and used with peers that lack the current one.
     pub previous: Option<ClusterKey>,
 }
 
 impl ClusterKeys {
-    /// Newest first.
+    /// The keys, newest first.
     pub fn iter(&self) -> impl Iterator<Item = &ClusterKey> {
         std::iter::once(&self.current).chain(&self.previous)
     }

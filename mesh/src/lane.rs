@@ -1,17 +1,18 @@
-//! One lane of a link: a bounded queue that any thread fills, and the stream that carries it.
+//! One lane of a link: a bounded queue that any thread can fill, and the QUIC stream that carries it.
 //!
-//! Invariants: frames leave in the order they were queued and arrive in that order; a push never blocks; bytes count as
-//! queued until QUIC took them. Full policy: a lane with [`LANE_SOFT_BYTES`] or more refuses (`SendError::Full`) and counts
-//! it, so it never holds more than [`LANE_HARD_BYTES`]; the sender slows down or drops, nothing is dropped here. What may be
-//! lost is refused at a quarter of that ([`LANE_SPARE_BYTES`]), so that it never keeps out what may not.
+//! Invariants:
+//! - Frames are sent and received in the order they were queued. A push never blocks.
+//! - Bytes count as queued until QUIC has accepted them.
+//! - A lane that holds [`LANE_SOFT_BYTES`] or more refuses frames (`SendError::Full`) and counts them, so it never
+//!   exceeds [`LANE_HARD_BYTES`]. The lane drops nothing; the sender decides whether to slow down or drop.
+//! - Best-effort frames are refused at a quarter of the limit ([`LANE_SPARE_BYTES`]), so they never displace reliable
+//!   frames.
+//! - A frame larger than [`MAX_FRAME`] is sent in fragments and has a separate limit, so it delays later frames but
+//!   never causes the lane to refuse them.
 //!
-//! A frame beyond [`MAX_FRAME`] travels in fragments and has a bound of its own, so it delays the frames behind it but never
-//! causes the lane to refuse them.
-//!
-//! Credits (`mesh.md` 3 j) are QUIC's own stream windows: a reader asks `ready` before it takes bytes off the stream, and only
-//! bytes taken widen the window again, so the credit of a lane is what its handler took, not what the kernel received. A lane
-//! whose handler is not ready therefore costs the receiver one stream window and stops at the sender, alone: the numbers, and
-//! why no lane waits for another, stand in `endpoint`.
+//! Backpressure uses QUIC's stream windows. The reader awaits `ready` before each read, and only bytes that were read
+//! reopen the window. A lane whose handler is not ready therefore costs the receiver one stream window and blocks only
+//! that lane at the sender. The `endpoint` module sets the window sizes.
 
 mod fragments;
 
@@ -34,25 +35,25 @@ use crate::{
     wire::header::{Decoder, FrameError, HEADER, Kind, frame, put_header},
 };
 
-/// Largest frame that travels in one piece, and the largest that nodes of earlier versions receive.
+/// The largest frame that is sent unfragmented, and the largest that nodes of earlier versions can receive.
 pub const MAX_FRAME: usize = 2 << 20;
-/// Largest frame a lane takes, and the largest answer to a request.
+/// The largest frame that a lane accepts, and the largest reply to a request.
 pub const MAX_MESSAGE: usize = 1 << 30;
 /// A lane holding this many bytes in fragments refuses further frames beyond [`MAX_FRAME`].
 const FRAGMENTED_SOFT_BYTES: usize = 128 << 20;
 /// A lane holding this many bytes refuses more.
 pub const LANE_SOFT_BYTES: usize = 2 << 20;
-/// And from here on it has no room to spare for what may be lost.
+/// A lane holding this many bytes refuses best-effort frames.
 pub const LANE_SPARE_BYTES: usize = LANE_SOFT_BYTES / 4;
-/// No lane ever holds more in frames of up to [`MAX_FRAME`]: the soft bound and one frame.
+/// The most that a lane holds in frames of up to [`MAX_FRAME`]: the soft limit plus one frame.
 pub const LANE_HARD_BYTES: usize = LANE_SOFT_BYTES + MAX_FRAME;
-/// Bytes joined into one write; cost follows packets, not frames (`mesh.md` 1.3).
+/// The bytes batched into one write, because the cost of sending grows with packets rather than frames.
 const BATCH: usize = 32 << 10;
 /// Frames from this size on are handed to QUIC as they are, smaller ones are copied together.
 const LARGE: usize = 4 << 10;
-/// Block the reader asks for; frames of a block share it.
+/// The size of a read buffer; the frames read into one buffer share it.
 const READ_BLOCK: usize = 64 << 10;
-/// Least room for a read, so that reads do not dwindle at the end of a block.
+/// The minimum free space for a read, so that reads do not shrink at the end of a buffer.
 const READ_LEAST: usize = 4 << 10;
 
 /// The sending half: the queue and its counters.
@@ -86,9 +87,9 @@ impl Traffic {
 #[derive(Debug, Default)]
 struct Queue {
     pieces: VecDeque<Piece>,
-    /// Of the queued whole frames, including the batch being written.
+    /// The bytes of the queued unfragmented frames, including the batch being written.
     bytes: usize,
-    /// The same of fragments.
+    /// The bytes of the queued fragments, including the batch being written.
     fragment_bytes: usize,
 }
 
@@ -96,11 +97,11 @@ struct Queue {
 #[derive(Debug)]
 struct Piece {
     bytes: Bytes,
-    /// For a fragment: the bytes of its frame that follow it.
+    /// For a fragment: the number of bytes of its frame that follow it.
     follows: Option<u32>,
 }
 
-/// What one write carries.
+/// The data of one write.
 #[derive(Debug, Default)]
 struct Batch {
     chunks: Vec<Bytes>,
@@ -110,12 +111,12 @@ struct Batch {
 }
 
 impl Lane {
-    /// Queues a frame, or says why not.
+    /// Queues a frame, unless the lane is full or the frame is too large.
     pub(crate) fn push(&self, frame: Bytes) -> Result<(), SendError> {
         self.push_below(LANE_SOFT_BYTES, FRAGMENTED_SOFT_BYTES, frame)
     }
 
-    /// As `push`, if the lane has room to spare.
+    /// Like `push`, with the lower limit for best-effort frames.
     pub(crate) fn push_spare(&self, frame: Bytes) -> Result<(), SendError> {
         self.push_below(LANE_SPARE_BYTES, FRAGMENTED_SOFT_BYTES / 4, frame)
     }
@@ -152,12 +153,12 @@ impl Lane {
         queue.bytes + queue.fragment_bytes
     }
 
-    /// Frames it did not take for being full.
+    /// The number of frames refused because the lane was full.
     pub(crate) fn refused(&self) -> u64 {
         self.refused.load(Relaxed)
     }
 
-    /// Takes frames worth one write, joined under their headers; `None` when there are none.
+    /// Dequeues the frames for one write and adds their headers; `None` if the queue is empty.
     fn take(&self) -> Option<Batch> {
         let mut pieces = Vec::new();
         let mut bytes = 0;
@@ -181,7 +182,7 @@ impl Lane {
     }
 
     fn lock(&self) -> MutexGuard<'_, Queue> {
-        // A panic elsewhere cannot leave the queue half changed: every change is one push or pop with its count.
+        // A poisoned lock is safe to use: each change is a single push or pop with its byte count.
         self.queue.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
@@ -217,7 +218,7 @@ pub(crate) async fn write(lane: &Lane, number: u8, mut stream: SendStream) -> Re
     stream.write_chunk(frame(Kind::Lane, &[number])).await?;
     loop {
         lane.wake.notified().await;
-        // Whoever runs in this turn of the loop may add to the first write.
+        // Let other ready tasks queue frames for the same write.
         tokio::task::yield_now().await;
         while let Some(mut batch) = lane.take() {
             let mut chunks = std::mem::take(&mut batch.chunks);
@@ -230,16 +231,16 @@ pub(crate) async fn write(lane: &Lane, number: u8, mut stream: SendStream) -> Re
 /// Why a lane is no longer read.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum ReadError {
-    /// What came is no frame of a lane; the link must be closed.
+    /// The peer sent data that is not a lane frame; the link must be closed.
     #[error(transparent)]
     Frame(#[from] FrameError),
-    /// The link broke, or the peer ended the stream, which it never does on purpose.
+    /// The link was lost, or the peer ended the stream, which a correct peer never does.
     #[error("the stream ended")]
     Ended,
 }
 
-/// Reads frames until the link breaks; waits for `ready` before every read. `deliver` says whether to go on, `skipped` is told
-/// how many frames were of a kind we need not know.
+/// Reads frames until the link closes, awaiting `ready` before every read. `deliver` returns whether to continue, and
+/// `skipped` receives the number of skipped frames of unknown kinds.
 pub(crate) async fn read<F: Future<Output = ()>>(
     lane: &Lane,
     mut stream: RecvStream,
@@ -285,7 +286,7 @@ pub(crate) async fn read<F: Future<Output = ()>>(
     }
 }
 
-/// Reads what is there, at most to the end of a block.
+/// Reads the available bytes into the decoder, at most to the end of its buffer.
 pub(crate) async fn fill(stream: &mut RecvStream, decoder: &mut Decoder) -> Result<(), ReadError> {
     let buffer = decoder.buffer(READ_LEAST, READ_BLOCK);
     let room = buffer.capacity() - buffer.len();
@@ -368,7 +369,7 @@ mod tests {
         lane.push(frame.clone()).unwrap();
         lane.push(frame.clone()).unwrap();
         assert_eq!(lane.push(Bytes::from_static(b"x")), Err(SendError::Full));
-        assert_eq!(lane.refused(), 1, "only what a later push may take is counted");
+        assert_eq!(lane.refused(), 1, "only `Full` errors are counted");
         assert!(lane.queued_bytes() <= LANE_HARD_BYTES);
         let batch = lane.take().unwrap();
         assert_eq!(lane.push(frame.clone()), Err(SendError::Full), "a batch counts until it is written");

@@ -1,11 +1,13 @@
-//! The cluster: who is in it, who owns which slot, and links that carry opaque frames between nodes.
+//! The cluster layer: membership, slot placement and replication, and links that carry opaque frames between nodes.
 //!
-//! Invariants: the mesh knows topics and bytes, never sockets or JSON; everything it does happens on the one thread that
-//! runs [`Driver::run`], so upcalls of one peer arrive in order; membership (`membership`), placement (`ring`), framing
-//! (`wire`) and the dial policy (`peers`) are values without clock or socket; nothing a peer sends is parsed before its
-//! certificate proved that it holds the cluster key.
+//! Invariants:
+//! - The mesh handles rooms and bytes, never client sockets or JSON.
+//! - All network activity happens on the thread that runs [`Driver::run`], so the events of one peer arrive in order.
+//! - Membership (`membership`), placement (`ring`), framing (`wire`) and the dial policy (`peers`) use no clock or
+//!   socket.
+//! - Nothing from a peer is parsed before its certificate has proved that it holds the cluster key.
 //!
-//! Use: [`bind`] a [`Driver`], keep its [`Mesh`] handle, [`Driver::run`] it with a [`Handler`].
+//! To use it, [`bind`] a [`Driver`], keep its [`Mesh`] handle, and call [`Driver::run`] with a [`Handler`].
 
 pub mod dns;
 #[cfg(fuzzing)]
@@ -52,13 +54,15 @@ pub use request::{MAX_ANSWER, MAX_REQUEST};
 pub use ring::Table;
 pub use view::{Member, MemberState, View};
 
-/// Slots of a cluster: the unit of ownership. Fixed for the life of a cluster and checked in every hello (`mesh.md` 2.3).
+/// The number of slots in a cluster. A slot is the unit of ownership. The number never changes and is checked in every
+/// handshake.
 pub const SLOTS: u16 = 4096;
 
 /// Room lanes of a link; a slot's frames travel in lane `slot % LANES`, which keeps them in order.
 pub const LANES: u8 = 4;
 
-/// A node's place in the cluster: its StatefulSet ordinal. A restarted node keeps it and gets a higher generation.
+/// A node's ordinal in the cluster, as in a StatefulSet. A restarted node keeps its ordinal and gets a higher
+/// generation.
 #[derive(Copy, Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 pub struct NodeId(pub u16);
 
@@ -68,7 +72,7 @@ impl std::fmt::Display for NodeId {
     }
 }
 
-/// The 64-bit name of a room: xxh3-64 of `namespace \0 room`. Frozen: stores and peers rely on the value.
+/// The xxh3-64 hash of `namespace \0 room`. It must never change, because stores and peers rely on it.
 pub fn room_hash(namespace: &str, room: &str) -> u64 {
     let mut hasher = xxhash_rust::xxh3::Xxh3Default::new();
     hasher.update(namespace.as_bytes());

@@ -1,7 +1,9 @@
-//! The one connection to a peer: its lanes, its questions, its gossip, and the tasks that serve them.
+//! The single connection to a peer, and the tasks that serve its lanes, requests and gossip.
 //!
-//! Invariants: every task ends with the link; what the tasks learn goes to the driver as an `Input`, frames and questions go
-//! straight to the handler, on the same thread; once the driver called [`Link::end`], the handler hears nothing of it any more.
+//! Invariants:
+//! - Every task ends when the link ends.
+//! - Tasks report to the driver through `Input`s. Frames and requests go directly to the handler, on the same thread.
+//! - After [`Link::end`], the handler receives no more events from the link.
 
 use std::{
     net::SocketAddr,
@@ -34,15 +36,16 @@ use crate::{
     },
 };
 
-/// Gossip that found no way out for this long is worth nothing any more; this also bounds how much of it waits.
+/// Gossip that cannot be sent within this time is stale and is dropped. This also bounds how much gossip can wait.
 const GOSSIP_PATIENCE: Duration = Duration::from_secs(1);
-/// A process that does not answer within this time is taken for dead when a later one of its node is there; the later one
-/// waits so long, and less than a greeting may take.
+/// When a later incarnation of a node connects, the earlier one is considered dead unless it replies within this time.
+/// It is shorter than the handshake timeout, because the later incarnation waits meanwhile.
 const TWIN_PATIENCE: Duration = Duration::from_millis(400);
 
-const _: () = assert!(MAX_HELLO <= MAX_FRAME && LANES <= 8, "one bit per lane, and greetings fit a frame");
+const _: () =
+    assert!(MAX_HELLO <= MAX_FRAME && LANES <= 8, "`opened` has one bit per lane, and a hello must fit in a frame");
 
-/// What every task of a mesh needs.
+/// The resources shared by all tasks of a mesh.
 pub(crate) struct Context<H> {
     pub(crate) handler: Arc<H>,
     pub(crate) inputs: mpsc::Sender<Input>,
@@ -57,7 +60,7 @@ impl<H> Clone for Context<H> {
     }
 }
 
-/// The link, as handles and tasks share it.
+/// A link to one peer, shared by handles and tasks.
 #[derive(Debug)]
 pub(crate) struct Link {
     pub(crate) peer: Identity,
@@ -69,12 +72,12 @@ pub(crate) struct Link {
     up: AtomicBool,
     /// One bit per lane the peer opened.
     opened: AtomicU8,
-    /// What the peer sent that is none of our protocol; the connection was closed for it.
+    /// The peer's protocol violation, if the connection was closed because of one.
     fault: OnceLock<String>,
 }
 
 impl Link {
-    /// A link over a greeted connection; [`start`] makes it work.
+    /// Creates a link over an authenticated connection; [`start`] spawns its tasks.
     pub(crate) fn new(peer: Identity, connection: Connection) -> (Arc<Link>, mpsc::UnboundedReceiver<Ask>) {
         let (asks, waiting) = Asks::new();
         let link = Link {
@@ -96,13 +99,13 @@ impl Link {
         self.peer.node
     }
 
-    /// Where it is reached, as IPv4 if it is (a socket for both families sees mapped addresses).
+    /// The peer's address. IPv4-mapped addresses from a dual-stack socket are converted to IPv4.
     pub(crate) fn remote(&self) -> SocketAddr {
         let addr = self.connection.remote_address();
         SocketAddr::new(addr.ip().to_canonical(), addr.port())
     }
 
-    /// The lane of that number.
+    /// The lane with this number, if it exists.
     pub(crate) fn lane(&self, number: u8) -> Option<&Lane> {
         self.lanes.get(usize::from(number))
     }
@@ -119,7 +122,7 @@ impl Link {
         self.lane(number).ok_or(SendError::NoLink)?.push(frame)
     }
 
-    /// As `send`, if the lane has room to spare.
+    /// Like `send`, with the lower limit for best-effort frames.
     pub(crate) fn send_spare(&self, number: u8, frame: Bytes) -> Result<(), SendError> {
         if !self.is_up() {
             return Err(SendError::NoLink);
@@ -127,12 +130,12 @@ impl Link {
         self.lane(number).ok_or(SendError::NoLink)?.push_spare(frame)
     }
 
-    /// Queues a question.
+    /// Queues a request.
     pub(crate) fn ask(&self, body: Bytes, timeout: Duration) -> Result<Answered, RequestError> {
         self.asks.ask(body, timeout)
     }
 
-    /// Sends a gossip packet, by datagram if the path takes one, else over a stream of its own. Best effort.
+    /// Sends a gossip packet as a datagram if it fits, otherwise on its own stream. Delivery is best effort.
     pub(crate) fn gossip(self: &Arc<Link>, packet: Bytes, tracker: &TaskTracker) {
         let fits = self.connection.max_datagram_size().is_some_and(|most| packet.len() <= most);
         if fits && self.connection.send_datagram(packet.clone()).is_ok() {
@@ -141,7 +144,7 @@ impl Link {
         let connection = self.connection.clone();
         let send = async move {
             if let Ok(mut stream) = connection.open_uni().await {
-                // As above: a closed stream refuses the write too.
+                // This fails only on a closed stream, where the write fails too.
                 let _ = stream.set_priority(priority::CONTROL);
                 // Gossip may be lost; the next round repeats it.
                 let _ = stream.write_chunk(frame(Kind::Gossip, &packet)).await;
@@ -151,13 +154,13 @@ impl Link {
         tracker.spawn(tokio::time::timeout(GOSSIP_PATIENCE, send));
     }
 
-    /// The handler shall hear nothing of this link any more.
+    /// Stops the link's tasks and all further events from it.
     pub(crate) fn end(&self) {
         self.up.store(false, Relaxed);
         self.ended.cancel();
     }
 
-    /// Whether the handler may hear of it.
+    /// Whether the link may still deliver events to the handler.
     pub(crate) fn is_up(&self) -> bool {
         self.up.load(Relaxed)
     }
@@ -168,20 +171,20 @@ impl Link {
     }
 
     fn malformed(&self, why: &dyn std::fmt::Display) {
-        // Streams of a connection that broke end early too, and are nobody's fault.
+        // Streams also end early when the connection is lost, which is not a protocol violation.
         if self.connection.close_reason().is_none() {
             let why = self.fault.get_or_init(|| why.to_string());
             close(&self.connection, CloseCode::Malformed, why);
         }
     }
 
-    /// Why the peer's bytes ended the link, if they did.
+    /// The protocol violation that closed the link, if any.
     pub(crate) fn fault(&self) -> Option<&str> {
         self.fault.get().map(String::as_str)
     }
 }
 
-/// Starts the tasks of a link. `open` says that we are the lower ordinal and tell the peer that this is the link.
+/// Spawns the tasks of a link. `open` is set on the lower ordinal, which sends `Open` to select this connection.
 pub(crate) fn start<H: Handler>(
     context: &Context<H>,
     link: &Arc<Link>,
@@ -201,7 +204,7 @@ pub(crate) fn start<H: Handler>(
     context.tracker.spawn(watch(context.inputs.clone(), link.clone()));
 }
 
-/// Connection, hello and control of a greeted peer, apart.
+/// Splits an authenticated connection into its QUIC connection, peer identity and control streams.
 pub(crate) fn split(greeted: Greeted) -> (Connection, Identity, Control) {
     (greeted.connection, greeted.hello.identity, greeted.control)
 }
@@ -231,7 +234,7 @@ async fn watch(inputs: mpsc::Sender<Input>, link: Arc<Link>) {
 }
 
 async fn serve_control(shared: Arc<Shared>, link: Arc<Link>, mut control: Control, open: bool) {
-    // If the stream is broken the connection is, and `watch` tells.
+    // A failed write means that the connection is lost, which `watch` reports.
     if open && control.send.write_chunk(frame(Kind::Open, &[])).await.is_err() {
         return;
     }
@@ -252,7 +255,7 @@ async fn serve_control(shared: Arc<Shared>, link: Arc<Link>, mut control: Contro
 
 async fn serve_lane(link: Arc<Link>, number: u8) {
     let (Ok(stream), Some(lane)) = (link.connection.open_uni().await, link.lane(number)) else { return };
-    // A stream just opened cannot be closed; if it is, the write says so.
+    // This fails only on a closed stream, which the write below reports.
     let _ = stream.set_priority(priority::LANE);
     if let Err(error) = lane::write(lane, number, stream).await {
         tracing::debug!(node = %link.peer.node, lane = number, %error, "lane ended");
@@ -266,7 +269,7 @@ async fn accept_streams<H: Handler>(context: Context<H>, link: Arc<Link>) {
     }
 }
 
-/// A stream of the peer: its first frame says whether it is a lane or one packet of gossip.
+/// Serves a unidirectional stream from the peer. Its first frame identifies it as a lane or a gossip packet.
 async fn serve_stream<H: Handler>(context: Context<H>, link: Arc<Link>, mut stream: RecvStream) {
     let mut decoder = Decoder::new(MAX_PACKET);
     let first = loop {
@@ -370,12 +373,13 @@ async fn read_datagrams(inputs: mpsc::Sender<Input>, link: Arc<Link>) {
     }
 }
 
-/// Gossip that finds the driver busy is dropped, as the network might have done.
+/// Passes a gossip packet to the driver, or drops it if the queue is full. Gossip tolerates loss.
 fn offer(inputs: &mpsc::Sender<Input>, packet: Bytes) {
     let _ = inputs.try_send(Input::Packet(packet));
 }
 
-/// Asks an earlier process of a node whose later one just greeted us whether it is alive, and tells the driver.
+/// Probes the earlier incarnation of a node whose later incarnation just connected, and reports the result to the
+/// driver.
 pub(crate) async fn ask_earlier(
     inputs: mpsc::Sender<Input>,
     earlier: Arc<Link>,
@@ -388,7 +392,7 @@ pub(crate) async fn ask_earlier(
     let _ = inputs.send(Input::Asked { greeted, way, earlier, answers }).await;
 }
 
-/// Exchanges rosters with the peer and brings the answer to the driver.
+/// Exchanges rosters with the peer and passes the peer's roster to the driver.
 pub(crate) async fn push_pull(inputs: mpsc::Sender<Input>, link: Arc<Link>, roster: Bytes, limit: Duration) {
     if let Some(body) = request::push_pull(link.connection.clone(), roster, limit).await {
         // The driver may be gone already.

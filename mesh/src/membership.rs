@@ -1,13 +1,17 @@
-//! Who is in the cluster: SWIM by `foca`, with what it lacks around it, as a value without clock, socket or randomness.
+//! Cluster membership: the SWIM protocol from `foca`, wrapped in a deterministic state machine without a clock or
+//! socket.
 //!
-//! Added here (`mesh.md` 2.1): whole rosters are exchanged at each new link and every few seconds, with somebody who is down
-//! too (gossip alone leaves stragglers for minutes, and two that took each other for gone for ever); a suspect is asked over
-//! its link before it is declared down (30 % loss lets too few refutations through); timers that judge others wait while our
-//! own timers are late (a stalled process must not declare its peers dead); views are compared with foca's list regularly
-//! instead of trusting notifications alone; a process that hears of an edition of itself it never had stops.
+//! Additions to foca:
+//! - Full rosters are exchanged on each new link and every few seconds, also with a member that is down. Gossip alone
+//!   leaves some nodes out of date for minutes, and never reconnects two nodes that declared each other down.
+//! - A suspect is contacted over its link before it is declared down, because too few refutations arrive at 30 % packet
+//!   loss.
+//! - Failure detection pauses while local timers are late, so a stalled process does not declare its peers dead.
+//! - The view is regularly compared with foca's member list instead of relying only on notifications.
+//! - A process stops if it learns of an edition of itself that it never announced.
 //!
-//! Invariants: one entry per ordinal, the latest process start wins; every timer foca asks for is delivered, perhaps late;
-//! equal seeds and inputs give equal outputs.
+//! Invariants: there is one entry per ordinal, and the highest generation wins. Every timer that foca sets fires,
+//! possibly late. Equal seeds and inputs give equal outputs.
 
 pub(crate) mod codec;
 mod identity;
@@ -46,42 +50,43 @@ const LARGE_CLUSTER: usize = 300;
 /// Period of roster exchange in a large cluster.
 const LARGE_PUSH_PULL: Duration = Duration::from_secs(30);
 
-/// What the driver has to do.
+/// An action for the driver to perform.
 #[derive(Debug)]
 pub(crate) enum Output {
     /// Send this packet to a node, best effort.
     Send {
-        /// To whom, and where it is reached.
+        /// The destination node and its address.
         to: Identity,
         /// At most [`MAX_PACKET`] bytes.
         packet: Bytes,
     },
     /// Exchange rosters with this node over a stream.
     PushPull {
-        /// With whom.
+        /// The node to exchange rosters with.
         with: NodeId,
     },
-    /// foca's list may have changed: look at [`Membership::peers`].
+    /// The member list may have changed; read [`Membership::peers`] again.
     Changed,
     /// Publish this view.
     View(Arc<View>),
-    /// The cluster had declared us down and we came back.
+    /// This node rejoined after the cluster had declared it down.
     Renewed,
-    /// Give up: the cluster knows an edition of this very process start that we never had.
+    /// This process must stop: the cluster knows an edition of its generation that it never announced.
     StartedTwice {
-        /// That edition.
+        /// The unknown edition.
         edition: u16,
     },
 }
 
-/// The value. Feed it packets, rosters and time; perform its outputs.
+/// The membership state machine. The driver feeds it packets, rosters and the time, and performs its outputs.
 pub(crate) struct Membership {
     foca: Foca<Identity, PacketCodec, SplitMix, NoCustomBroadcast>,
     timings: Timings,
     effects: Effects,
     timers: Timers,
     roster: Roster,
-    /// Our edition, and an incarnation of it that refutes every suspicion a roster told us; foca keeps the true one to itself.
+    /// The local edition, and a SWIM incarnation number that refutes every suspicion seen in a roster. foca does not
+    /// expose its own number.
     refuted: (u16, u16),
     outputs: VecDeque<Output>,
     rng: SplitMix,
@@ -92,7 +97,7 @@ pub(crate) struct Membership {
 }
 
 impl Membership {
-    /// A cluster of ourselves alone; its first view is ready to be polled.
+    /// Creates a cluster that contains only this node; its first view is ready to be polled.
     pub(crate) fn new(me: Identity, timings: &Timings, seed: u64, now: Instant) -> Membership {
         let mut rng = SplitMix::new(seed);
         let foca = Foca::new(me, foca_config(timings, 1), SplitMix::new(rng.next()), PacketCodec);
@@ -114,7 +119,7 @@ impl Membership {
         membership
     }
 
-    /// Ourselves, as we introduce ourselves now.
+    /// The identity that this node currently announces.
     pub(crate) fn identity(&self) -> &Identity {
         self.foca.identity()
     }
@@ -124,29 +129,29 @@ impl Membership {
         self.roster.view()
     }
 
-    /// Everyone foca knows, down ones included, at this moment.
+    /// All other members that foca knows, including those that are down.
     pub(crate) fn peers(&self) -> impl Iterator<Item = &Member<Identity>> {
         let me = self.foca.identity().node;
         self.foca.iter_membership_state().filter(move |member| member.id().node != me)
     }
 
-    /// Whether we said good-bye.
+    /// Whether this node has left the cluster.
     #[cfg(test)]
     pub(crate) fn has_left(&self) -> bool {
         self.left
     }
 
-    /// How late our own timers last were, while that is long enough to distrust our judgement.
+    /// The most recent lag of the local timers, while failure detection is paused because of it.
     pub(crate) fn lag(&self, now: Instant) -> Option<Duration> {
         self.timers.lag(now)
     }
 
-    /// How often a member did not answer a probe, neither to us nor to others that we had ask it.
+    /// The number of times a member failed both the direct and the indirect probe.
     pub(crate) fn probes_failed(&self) -> u64 {
         self.probes_failed
     }
 
-    /// A gossip packet came in. `Err` says it was not understood; nothing changed then.
+    /// Handles a gossip packet. On `Err` the packet was invalid and nothing changed.
     pub(crate) fn handle_packet(&mut self, packet: &[u8], now: Instant) -> Result<(), foca::Error> {
         if self.left {
             return Ok(());
@@ -156,7 +161,7 @@ impl Membership {
         result
     }
 
-    /// A peer's roster came in, as question or as answer.
+    /// Handles a peer's roster, received as a request or as a reply.
     pub(crate) fn handle_roster(&mut self, body: Bytes, now: Instant) -> Result<(), CodecError> {
         let members = decode_roster(body)?;
         let me = self.foca.identity().node;
@@ -177,7 +182,7 @@ impl Membership {
         }
     }
 
-    /// A link to this process came up: it is alive, and if we are the lower ordinal we exchange rosters with it.
+    /// Marks a newly linked peer as alive. The lower ordinal starts a roster exchange.
     pub(crate) fn handle_link_up(&mut self, peer: Identity, now: Instant) {
         if self.identity().node < peer.node {
             self.outputs.push_back(Output::PushPull { with: peer.node });
@@ -185,7 +190,7 @@ impl Membership {
         self.apply(vec![Member::alive(peer)], now);
     }
 
-    /// Our roster for a peer: everyone we know and ourselves.
+    /// The encoded roster to send to a peer: this node and all known members.
     pub(crate) fn roster(&self) -> Bytes {
         let me = self.foca.identity().clone();
         let incarnation = if self.refuted.0 == me.edition { self.refuted.1 } else { 0 };
@@ -194,14 +199,14 @@ impl Membership {
         encode_roster(std::iter::once(&me).chain(self.peers()))
     }
 
-    /// Peers see us at this address: announce it.
+    /// Announces `ip`, the address that peers observe, as this node's address.
     pub(crate) fn handle_address(&mut self, ip: IpAddr, now: Instant) {
         let mut me = self.foca.identity().next_edition();
         me.addr.set_ip(ip);
         self.reintroduce(me, now);
     }
 
-    /// We are going: announce that we own nothing any more.
+    /// Announces that this node is draining and must own no slots.
     pub(crate) fn handle_drain(&mut self, now: Instant) {
         if !self.foca.identity().draining && !self.left {
             let me = Identity { draining: true, ..self.foca.identity().next_edition() };
@@ -209,19 +214,19 @@ impl Membership {
         }
     }
 
-    /// We are gone: tell everyone. Nothing is judged or answered any more.
+    /// Announces that this node has left. Incoming packets and rosters are ignored from then on.
     pub(crate) fn handle_leave(&mut self, now: Instant) {
         if !self.left {
             self.left = true;
             log_error(self.foca.leave_cluster(&mut self.effects));
             self.absorb(now);
-            // A datagram may be lost, and nobody repeats this one: tell each over a stream too.
+            // The datagram may be lost and is never repeated, so also notify each peer over a stream.
             let peers = self.foca.iter_members().map(|member| Output::PushPull { with: member.id().node });
             self.outputs.extend(peers);
         }
     }
 
-    /// Performs what is due.
+    /// Runs the timers that are due.
     pub(crate) fn handle_timeout(&mut self, now: Instant) {
         while let Some(timer) = self.timers.pop_due(now) {
             if self.is_refuted(&timer) {
@@ -254,13 +259,13 @@ impl Membership {
         [self.timers.poll_timeout(), self.roster.poll_timeout()].into_iter().flatten().fold(own, Instant::min)
     }
 
-    /// The next thing to do.
+    /// The next action for the driver.
     pub(crate) fn poll_output(&mut self) -> Option<Output> {
         self.outputs.pop_front()
     }
 
     fn apply(&mut self, members: Vec<Member<Identity>>, now: Instant) {
-        // Hearing that we are down, foca would introduce us anew; having left, that is what we want to hear.
+        // foca would rejoin on learning that this node is down, but after leaving that state is correct.
         if self.left {
             return;
         }
@@ -270,12 +275,14 @@ impl Membership {
 
     fn reintroduce(&mut self, me: Identity, now: Instant) {
         log_error(self.foca.change_identity(me, &mut self.effects));
-        // foca counts itself disconnected after a change until it hears something; we still know our peers.
+        // After an identity change foca considers itself disconnected until it gets an update; an empty one reconnects
+        // it.
         self.apply(Vec::new(), now);
         self.roster.touch(now);
     }
 
-    /// Whether a suspicion has been answered since. foca 2.0 would not declare the member down, but tell it that it was.
+    /// Whether the suspicion behind this timer has been refuted. foca 2.0 would keep the member alive but still notify
+    /// it that it is down.
     fn is_refuted(&self, timer: &Timer<Identity>) -> bool {
         let Timer::ChangeSuspectToDown { member_id, incarnation, .. } = timer else { return false };
         let mut suspects = self.foca.iter_membership_state().filter(|member| member.state() == State::Suspect);
@@ -287,12 +294,12 @@ impl Membership {
         let period = if members > LARGE_CLUSTER { LARGE_PUSH_PULL } else { self.timings.push_pull };
         self.next_push_pull = now + self.rng.between(period * 3 / 4, period * 5 / 4);
         let alive = self.anyone(|state| state != State::Down);
-        // Two that took each other for gone while their link held would otherwise never speak again.
+        // Otherwise two nodes that declared each other down while their link stayed up would never reconcile.
         let down = self.anyone(|state| state == State::Down);
         self.outputs.extend(alive.into_iter().chain(down).map(|with| Output::PushPull { with }));
     }
 
-    /// One of the peers in such a state, by lot.
+    /// A random peer whose state satisfies `wanted`.
     fn anyone(&mut self, wanted: impl Fn(State) -> bool) -> Option<NodeId> {
         let candidates: Vec<NodeId> =
             self.peers().filter(|peer| wanted(peer.state())).map(|peer| peer.id().node).collect();
@@ -300,16 +307,16 @@ impl Membership {
         candidates.get(usize::try_from(pick).unwrap_or(0)).copied()
     }
 
-    /// Turns what foca did into outputs, timers and marks.
+    /// Converts the effects of the last call into foca to outputs, timers and view updates.
     fn absorb(&mut self, now: Instant) {
         for (to, packet) in self.effects.packets.drain(..) {
             self.outputs.push_back(Output::Send { to, packet });
         }
         for (timer, after) in self.effects.timers.drain(..) {
-            // foca sets this timer where a probe came to nothing, and nowhere else.
+            // foca sets this timer only when a probe has failed.
             if let Timer::ChangeSuspectToDown { member_id, .. } = &timer {
                 self.probes_failed += 1;
-                // Gossip may be lost in both directions; what the suspect says over its link is not.
+                // Gossip may be lost in both directions, but the suspect's reply over its link is reliable.
                 self.outputs.push_back(Output::PushPull { with: member_id.node });
             }
             self.timers.push(now + after, timer);
@@ -322,16 +329,17 @@ impl Membership {
             self.roster.touch(now);
             tracing::warn!(
                 edition = self.foca.identity().edition,
-                "the cluster had declared this node down; it re-introduced itself"
+                "the cluster had declared this node down; it has rejoined"
             );
             self.outputs.push_back(Output::Renewed);
-            // foca counts itself disconnected after a change until it hears something; we still know our peers.
+            // After an identity change foca considers itself disconnected until it gets an update; an empty one
+            // reconnects it.
             self.apply(Vec::new(), now);
         }
     }
 }
 
-/// What one call into foca asked for.
+/// The effects that one call into foca requested.
 #[derive(Debug, Default)]
 struct Effects {
     packets: Vec<(Identity, Bytes)>,
@@ -358,7 +366,7 @@ impl foca::Runtime<Identity> for Effects {
     }
 }
 
-/// foca's constants for a cluster of this size (`mesh.md` 6).
+/// The foca configuration for a cluster of this size.
 fn foca_config(timings: &Timings, members: usize) -> foca::Config {
     let digits = f64::from(u32::try_from(members).unwrap_or(u32::MAX)).log10();
     let transmissions = (1..).take_while(|power| 10_usize.saturating_pow(*power) <= members).count() + 1;
@@ -380,7 +388,7 @@ fn foca_config(timings: &Timings, members: usize) -> foca::Config {
     }
 }
 
-/// foca's errors are about single packets or its own bookkeeping, which it repairs; they are worth a line, not more.
+/// Logs a foca error at debug level. Such errors concern single packets or internal state that foca repairs itself.
 fn log_error(result: Result<(), foca::Error>) {
     if let Err(error) = result {
         tracing::debug!(%error, "gossip");

@@ -1,9 +1,10 @@
-//! Which peers to dial and when, and which of several connections to a peer is its link; a value.
+//! The dial policy: which peers to dial and when, and which connection to a peer becomes its link. It performs no I/O.
 //!
-//! Invariants: the lower ordinal dials, the higher only after being without a link for a while (`mesh.md` 2.2); at most one
-//! dial per peer runs at a time; redials wait with full jitter between the two backoff limits; peers that are down are tried
-//! only when gossip has something to tell them. Which connection is the link is decided by the lower ordinal alone
-//! ([`judge`]), so two sides never close each other's choice.
+//! Invariants:
+//! - The lower ordinal dials immediately; the higher one dials only after some time without a link.
+//! - At most one dial per peer is in progress. Retries use exponential backoff with full jitter.
+//! - A peer that is down is dialled only when there is gossip to send to it.
+//! - Only the lower ordinal chooses the link ([`judge`]), so the two sides never close each other's choice.
 
 use std::{
     collections::BTreeMap,
@@ -13,19 +14,21 @@ use std::{
 
 use crate::{NodeId, Timings, close::CloseCode, rng::SplitMix};
 
-/// What the lower ordinal does with a connection that finished its greeting.
+/// The decision about a connection that has completed its handshake.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Verdict {
-    /// It becomes the link, in place of what there may be.
+    /// The connection becomes the link and replaces any existing one.
     Link,
-    /// There is a link to an earlier process of that node: only if that does not answer, the new one takes its place.
+    /// A link to an earlier incarnation of the node exists. The connection replaces it only if that incarnation fails a
+    /// probe.
     Ask,
-    /// It is closed; the link we have stays.
+    /// The connection is closed and the existing link stays.
     Close(CloseCode),
 }
 
-/// Decides about a greeted connection to a process of this `generation`, given the generation of the link we have to that
-/// node and the latest one we know of. The higher ordinal (`lower` false) was told `Open` and obeys.
+/// Decides about an authenticated connection to a peer of this `generation`. `linked` is the generation of the existing
+/// link to the node, and `known` is the latest one in the membership. The higher ordinal (`lower` is false) has
+/// received `Open` and accepts the peer's choice.
 pub(crate) fn judge(lower: bool, linked: Option<u64>, known: Option<u64>, generation: u64) -> Verdict {
     if linked.max(known).is_some_and(|latest| latest > generation) {
         Verdict::Close(CloseCode::Superseded)
@@ -63,7 +66,7 @@ impl Peers {
         Peers { me, timings: timings.clone(), rng: SplitMix::new(seed), peers: BTreeMap::new() }
     }
 
-    /// What gossip says about a node. A new process of it is dialled without the old one's backoff.
+    /// Records a membership update. A new incarnation is dialled without the backoff of the previous one.
     pub(crate) fn handle_member(&mut self, node: NodeId, generation: u64, addr: SocketAddr, alive: bool, now: Instant) {
         if node == self.me {
             return;
@@ -79,7 +82,7 @@ impl Peers {
         (peer.generation, peer.addr, peer.alive) = (generation, addr, alive);
     }
 
-    /// The dial that was asked for came to nothing.
+    /// Schedules a retry after a failed dial.
     pub(crate) fn handle_dial_failed(&mut self, node: NodeId, now: Instant) {
         let delay =
             self.peers.get(&node).map(|peer| self.timings.backoff_min * 2_u32.saturating_pow(peer.failures.min(16)));
@@ -94,14 +97,14 @@ impl Peers {
         }
     }
 
-    /// There is a link now.
+    /// Records that the link to `node` is established.
     pub(crate) fn handle_link_up(&mut self, node: NodeId) {
         if let Some(peer) = self.peers.get_mut(&node) {
             (peer.linked, peer.dialling, peer.failures) = (true, false, 0);
         }
     }
 
-    /// The link is gone.
+    /// Records that the link to `node` has closed, and schedules a redial.
     pub(crate) fn handle_link_down(&mut self, node: NodeId, now: Instant) {
         let wait = self.patience(node) + self.rng.between(Duration::ZERO, self.timings.backoff_min);
         if let Some(peer) = self.peers.get_mut(&node) {
@@ -109,7 +112,8 @@ impl Peers {
         }
     }
 
-    /// Gossip has something for a node without link: an address to try, if its turn has come.
+    /// Called when there is gossip for a node without a link. Returns its address if it is down and its backoff has
+    /// expired.
     pub(crate) fn handle_wanted(&mut self, node: NodeId, now: Instant) -> Option<SocketAddr> {
         let peer = self.peers.get_mut(&node)?;
         let may = !peer.linked && !peer.dialling && !peer.alive && peer.next_dial <= now;
@@ -129,7 +133,7 @@ impl Peers {
         self.peers.values().filter(|peer| peer.waits()).map(|peer| peer.next_dial).min()
     }
 
-    /// How long we let the other side dial first.
+    /// How long to wait for the peer to dial first.
     fn patience(&self, node: NodeId) -> Duration {
         if self.me < node { Duration::ZERO } else { self.timings.higher_dials_after }
     }

@@ -1,9 +1,12 @@
-//! Pipes: bytes of the application both ways between two nodes, on a stream of their own, below the lanes.
+//! Pipes: bidirectional application byte streams between two nodes, each on its own QUIC stream with a lower priority
+//! than the lanes.
 //!
-//! Invariants: a pipe has at most [`WINDOW`] bytes on the way in each direction that the other side did not say it took, and
-//! all pipes of a link and use together at most their budget (and [`FREE`] each): what pipes carry never fills the windows that
-//! lanes and questions live on, whoever stops reading; a pipe dropped before [`Pipe::finish`] is reset, so that the other
-//! side never takes a torn stream for a whole one; what a peer sends beyond these rules ends the pipe, not the link.
+//! Invariants:
+//! - A pipe has at most [`WINDOW`] unacknowledged bytes in each direction. All pipes of one link and use share a
+//!   budget, plus [`FREE`] bytes each. A stalled reader therefore never fills the QUIC windows that lanes and requests
+//!   need.
+//! - A pipe dropped before [`Pipe::finish`] is reset, so the peer never mistakes a truncated stream for a complete one.
+//! - A protocol violation on a pipe closes the pipe, not the link.
 
 mod budget;
 
@@ -27,23 +30,24 @@ use crate::{
     wire::header::{Decoder, Kind, frame},
 };
 
-/// Largest head of a pipe: what its opener says it is for.
+/// The maximum size of a pipe's head, the application data that describes its purpose.
 pub const MAX_HEAD: usize = 4 << 10;
-/// Bytes that travel as one frame; larger ones are cut.
+/// The maximum bytes per frame; larger writes are split.
 const PIECE: usize = 16 << 10;
-/// Bytes one direction may have on the way.
+/// The maximum unacknowledged bytes in one direction.
 const WINDOW: usize = 32 << 10;
-/// Of those, so many cost nothing, and are not reported as taken either: a short question and its answer need no third frame.
+/// The part of the window that is neither charged to the budget nor acknowledged, so a short request and its reply need
+/// no third frame.
 const FREE: usize = 1 << 10;
-/// What a peer is told whose pipe was given up. Means nothing.
+/// The QUIC error code of a reset pipe. Its value has no meaning.
 const GIVEN_UP: VarInt = VarInt::from_u32(0);
 
-/// What a pipe is for. Each use has a budget of its own, so that those that last cannot take the place of those that do not.
+/// The purpose of a pipe. Each has its own budget, so long-lived pipes cannot displace short-lived ones.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum PipeUse {
-    /// A question and its answer.
+    /// A single request and its reply.
     Brief,
-    /// Anything that goes on for hours.
+    /// A stream that may stay open for hours.
     Lasting,
 }
 
@@ -53,39 +57,39 @@ impl PipeUse {
     }
 }
 
-/// A pipe came to nothing, or to its end before it was finished.
+/// A pipe could not be opened, or closed before it was finished.
 #[derive(Debug, Clone, Copy, thiserror::Error, PartialEq, Eq)]
 pub enum PipeError {
-    /// There is no link to that node now; the peer saw nothing.
+    /// There is no link to that node; nothing was sent.
     #[error("no link to that node")]
     NoLink,
-    /// Too many pipes to that node are open; the peer saw nothing.
+    /// Too many pipes to that node are open; nothing was sent.
     #[error("too many pipes to that node are open")]
     Full,
-    /// The head is larger than [`MAX_HEAD`]; the peer saw nothing.
+    /// The head is larger than [`MAX_HEAD`]; nothing was sent.
     #[error("the head is larger than the limit")]
     TooLarge,
-    /// The peer gave it up, or the link broke.
+    /// The peer dropped the pipe, or the link was lost.
     #[error("the pipe broke")]
     Lost,
-    /// The peer sent what is no part of a pipe.
-    #[error("the peer broke the rules of a pipe")]
+    /// The peer violated the pipe protocol.
+    #[error("the peer violated the pipe protocol")]
     Malformed,
 }
 
-/// See the module. Usable from any thread; [`Pipe::send`] and [`Pipe::recv`] may run side by side, and have to: what the peer
-/// took is heard by `recv` alone.
+/// A flow-controlled, bidirectional byte stream to another node, usable from any thread. [`Pipe::send`] and
+/// [`Pipe::recv`] must run concurrently, because only `recv` processes the peer's acknowledgements.
 #[derive(Debug)]
 pub struct Pipe {
     outlet: tokio::sync::Mutex<SendStream>,
     finished: AtomicBool,
     inlet: tokio::sync::Mutex<Inlet>,
-    /// What we sent.
+    /// Flow control for sent bytes.
     account: Account,
-    /// What we got.
+    /// Flow control for received bytes.
     taken: Mutex<Taken>,
     shared: Arc<Shared>,
-    /// One of the pipes that we may open, if we did.
+    /// Counts against the limit of open pipes, if this node opened the pipe.
     _place: Option<OwnedSemaphorePermit>,
 }
 
@@ -95,12 +99,12 @@ struct Inlet {
     decoder: Decoder,
 }
 
-/// Bytes that came and were not reported.
+/// Received bytes that have not been acknowledged yet.
 #[derive(Debug, Default)]
 struct Taken {
-    /// All of them.
+    /// All unacknowledged bytes.
     came: usize,
-    /// Those that are passed on.
+    /// The unacknowledged bytes that the application has consumed.
     passed: usize,
 }
 
@@ -119,7 +123,8 @@ pub(crate) async fn open(link: Arc<Link>, shared: Arc<Shared>, what: PipeUse, he
     Ok(pipe)
 }
 
-/// The pipe that a peer opened with this frame, and its head. `decoder` has what came behind it.
+/// Creates the pipe that a peer opened with the frame `body`, and returns it with its head. `decoder` holds the bytes
+/// after that frame.
 pub(crate) fn accept(
     link: &Link,
     shared: Arc<Shared>,
@@ -142,7 +147,7 @@ impl Pipe {
         shared: Arc<Shared>,
         place: Option<OwnedSemaphorePermit>,
     ) -> Pipe {
-        // A stream that is closed already says so at the write that follows.
+        // This fails only on a closed stream, which the next write reports.
         let _ = send.set_priority(priority::PIPE);
         Pipe {
             outlet: send.into(),
@@ -155,11 +160,11 @@ impl Pipe {
         }
     }
 
-    /// Sends bytes; waits while the peer has not taken enough of what was sent before, or the budget is spent. Not cancel
-    /// safe: after a dropped `send` the pipe can only be dropped too.
+    /// Sends bytes, waiting while the window is full or the budget is exhausted. Not cancel safe: after a cancelled
+    /// `send`, the pipe must be dropped.
     ///
     /// # Errors
-    /// The peer gave the pipe up, or the link broke.
+    /// The peer dropped the pipe, or the link was lost.
     pub async fn send(&self, mut bytes: Bytes) -> Result<(), PipeError> {
         while !bytes.is_empty() {
             let piece = bytes.split_to(bytes.len().min(PIECE));
@@ -170,10 +175,11 @@ impl Pipe {
         Ok(())
     }
 
-    /// The next bytes; `None` when the peer finished. Whoever has passed them on says so with [`Pipe::took`]. Cancel safe.
+    /// Receives the next bytes; `None` once the peer has finished. Call [`Pipe::took`] after consuming them. Cancel
+    /// safe.
     ///
     /// # Errors
-    /// The pipe broke, or the peer did not keep to its rules: then it can only be dropped.
+    /// The pipe was lost or the peer violated the protocol. The pipe must then be dropped.
     pub async fn recv(&self) -> Result<Option<Bytes>, PipeError> {
         let mut inlet = self.inlet.lock().await;
         let Inlet { stream, decoder } = &mut *inlet;
@@ -197,10 +203,11 @@ impl Pipe {
         }
     }
 
-    /// So many of the received bytes are passed on: the peer may send as many more. After `finish` nobody is told.
+    /// Acknowledges that `bytes` received bytes were consumed, so the peer may send that many more. After `finish`
+    /// nothing is sent.
     ///
     /// # Errors
-    /// The peer gave the pipe up, or the link broke.
+    /// The peer dropped the pipe, or the link was lost.
     pub async fn took(&self, bytes: usize) -> Result<(), PipeError> {
         let passed = {
             let mut taken = self.taken();
@@ -212,21 +219,21 @@ impl Pipe {
             taken.came = taken.came.saturating_sub(passed);
             passed
         };
-        // At most a window.
+        // The value is at most `WINDOW`.
         let passed = u32::try_from(passed).unwrap_or(u32::MAX);
         self.write(frame(Kind::Took, &passed.to_be_bytes())).await
     }
 
-    /// Tells the peer that nothing follows. What was sent arrives, also when the pipe is dropped then. The peer cannot be told
-    /// any more what we took, so that it sends one window at most.
+    /// Ends the sending direction. Data already sent is delivered even if the pipe is then dropped. Acknowledgements
+    /// stop too, so the peer can send at most one more window.
     pub async fn finish(&self) {
         let mut outlet = self.outlet.lock().await;
-        // One that is closed already has nobody to tell.
+        // This fails only if the stream is already closed.
         let _ = outlet.finish();
         self.finished.store(true, Relaxed);
     }
 
-    /// Whether so many more bytes may have come; they have.
+    /// Counts received bytes, and returns `false` if there are none or they exceed the window.
     fn came(&self, bytes: usize) -> bool {
         let mut taken = self.taken();
         taken.came += bytes;
@@ -234,7 +241,7 @@ impl Pipe {
     }
 
     fn taken(&self) -> MutexGuard<'_, Taken> {
-        // A panic elsewhere cannot leave two numbers half changed.
+        // A poisoned lock is safe to use: no update of the two counters can panic halfway.
         self.taken.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
@@ -251,13 +258,13 @@ impl Pipe {
 impl Drop for Pipe {
     fn drop(&mut self) {
         if !*self.finished.get_mut() {
-            // One that is closed already has nobody to tell.
+            // This fails only if the stream is already closed.
             let _ = self.outlet.get_mut().reset(GIVEN_UP);
         }
     }
 }
 
-/// Reads what is there, into no more room than that; false at the end. Cancel safe.
+/// Reads the available bytes into the decoder without over-allocating; `false` at the end of the stream. Cancel safe.
 pub(crate) async fn fill(stream: &mut RecvStream, decoder: &mut Decoder) -> Result<bool, quinn::ReadError> {
     let Some(chunk) = stream.read_chunk(WINDOW, true).await? else { return Ok(false) };
     decoder.buffer(chunk.bytes.len(), chunk.bytes.len()).put_slice(&chunk.bytes);

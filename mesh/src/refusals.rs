@@ -1,7 +1,7 @@
-//! What was refused of peers and strangers: counted by reason, and told without letting anybody fill the log.
+//! Counts refused connections and messages by reason, and logs failed connections.
 //!
-//! Invariants: reasons are a closed set; whoever proved the cluster key is told about at once, strangers at most once per
-//! [`QUIET`]; a refusal changes nothing but these numbers.
+//! The set of reasons is fixed, and a refusal changes only its counter. Failures of authenticated peers are logged
+//! immediately. Those of unauthenticated clients are logged at most once per [`QUIET`], so they cannot flood the log.
 
 use std::{
     net::SocketAddr,
@@ -14,29 +14,29 @@ use crate::{
     greeting::{Target, Way},
 };
 
-/// Strangers are told about at most this often.
+/// The minimum interval between warnings about unauthenticated clients.
 const QUIET: Duration = Duration::from_secs(10);
 
-/// Why a connection or something that came over one was refused.
+/// The reason why a connection or a message was refused.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum RefusalReason {
-    /// The handshake failed: no cluster key, another one, or no TLS of ours at all.
+    /// The TLS handshake failed: the peer has no cluster key or a different one, or does not use the mesh's TLS setup.
     Key,
-    /// A handshake or a greeting that was not finished in time.
+    /// The TLS handshake or the hello exchange timed out.
     Timeout,
-    /// Too many handshakes were under way.
+    /// Too many handshakes were pending.
     Crowded,
-    /// Another protocol, number of slots or number of lanes.
+    /// The peer has a different protocol version, slot count or lane count.
     Version,
-    /// The certificate is another node's than the one it says it is.
+    /// The certificate belongs to a different node than the peer claims to be.
     Identity,
-    /// A node that runs already, or ran later, was started a second time.
+    /// Two processes run with the same ordinal.
     Twin,
-    /// Bytes that are no frame of ours where one was due; the connection was closed.
+    /// The peer sent an invalid frame; the connection was closed.
     Malformed,
-    /// A gossip packet or a roster that cannot be read; it was dropped.
+    /// A gossip packet or a roster could not be decoded and was dropped.
     Gossip,
-    /// A question that cannot be read or is too large; it was not answered.
+    /// A request was malformed or too large and got no reply.
     Question,
 }
 
@@ -55,12 +55,12 @@ impl RefusalReason {
     ];
 }
 
-/// How often each reason came up; shared by the tasks of a mesh.
+/// The refusal counters, one per reason, shared by the tasks of a mesh.
 #[derive(Debug, Default)]
 pub(crate) struct Refusals([AtomicU64; RefusalReason::ALL.len()]);
 
 impl Refusals {
-    /// One more.
+    /// Increments the counter of `reason`.
     pub(crate) fn count(&self, reason: RefusalReason) {
         self.0[reason as usize].fetch_add(1, Relaxed);
     }
@@ -71,7 +71,7 @@ impl Refusals {
     }
 }
 
-/// Tells operators about connections that came to nothing.
+/// Logs failed connections, with a rate limit for unauthenticated clients.
 #[derive(Debug, Default)]
 pub(crate) struct Told {
     last: Option<Instant>,
@@ -79,20 +79,22 @@ pub(crate) struct Told {
 }
 
 impl Told {
-    /// What an operator must see is a warning.
+    /// Logs a failure. Those that need an operator's attention are warnings or errors.
     pub(crate) fn tell(&mut self, failure: &Failure, way: Way, now: Instant) {
         let reason = &failure.reason;
         match (failure.kind, way) {
             (FailureKind::Handshake, Way::Dialled(Target { addr, .. })) => {
-                tracing::warn!(%addr, reason, "dialled something that does not share our cluster key or protocol");
+                tracing::warn!(%addr, reason, "the dialled address does not share our cluster key or protocol");
             }
             (FailureKind::Handshake, Way::Accepted(addr)) => self.tell_of_stranger(addr, reason, now),
-            (FailureKind::Refused, _) => tracing::warn!(?way, reason, "a node of this cluster does not fit"),
+            (FailureKind::Refused, _) => {
+                tracing::warn!(?way, reason, "a connection with a node of this cluster was refused")
+            }
             (FailureKind::Superseded | FailureKind::Twin, _) => {
                 tracing::error!(?way, reason, "this node was started twice");
             }
             (FailureKind::Silent | FailureKind::Duplicate | FailureKind::Ourselves, _) => {
-                tracing::debug!(?way, reason, "a connection came to nothing");
+                tracing::debug!(?way, reason, "connection attempt failed");
             }
         }
     }
@@ -104,7 +106,7 @@ impl Told {
         }
         self.last = Some(now);
         let unsaid = std::mem::take(&mut self.unsaid);
-        tracing::warn!(%addr, reason, unsaid, "somebody without our cluster key or protocol was refused");
+        tracing::warn!(%addr, reason, unsaid, "refused a client without our cluster key or protocol");
     }
 }
 

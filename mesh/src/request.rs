@@ -1,8 +1,10 @@
-//! Questions and answers between nodes: one bidirectional stream each.
+//! Requests and replies between nodes, each on its own bidirectional stream.
 //!
-//! Invariants: bodies are bounded by [`MAX_REQUEST`] and [`MAX_MESSAGE`]; questions waiting for a peer cost at most
-//! [`BUDGET`] together, more are refused; every question ends with an answer, a refusal or an error within its timeout,
-//! which runs from the moment it was asked and starts again while a large answer keeps arriving.
+//! Invariants:
+//! - Requests are limited to [`MAX_REQUEST`] bytes and replies to [`MAX_MESSAGE`].
+//! - The pending requests to one peer use at most [`BUDGET`] bytes; further ones are refused.
+//! - Every request ends with a reply, a refusal or an error within its timeout. The timeout starts when the request is
+//!   made, and restarts while a large reply keeps arriving.
 
 use std::{
     pin::pin,
@@ -30,53 +32,53 @@ use crate::{
     },
 };
 
-/// Largest question.
+/// The maximum size of a request body.
 pub const MAX_REQUEST: usize = 1 << 20;
-/// Largest first frame of a stream with two directions.
+/// The maximum size of the first frame on a bidirectional stream.
 pub(crate) const MAX_FIRST: usize = if MAX_REQUEST > MAX_ROSTER { MAX_REQUEST } else { MAX_ROSTER };
-/// Largest answer that nodes of earlier versions accept. This one accepts [`MAX_MESSAGE`].
+/// The largest reply that nodes of earlier versions accept. This version accepts [`MAX_MESSAGE`].
 pub const MAX_ANSWER: usize = 8 << 20;
-/// A large answer is making progress as long as this much of it moves within each timeout.
+/// A large reply is making progress if at least this many bytes are transferred per timeout.
 const PROGRESS_BYTES: usize = 1 << 20;
-/// Bytes that questions waiting for one peer may hold, their bookkeeping included.
+/// The bytes that the pending requests to one peer may use, including overhead.
 const BUDGET: u32 = 4 << 20;
-/// What a question costs beside its body.
+/// The overhead charged for each request in addition to its body.
 const BOOKKEEPING: u32 = 1024;
-/// How long a peer may take to say its question, and to take our answer: what they hold is freed then.
+/// How long a peer may take to send its request or to read the reply before their memory is freed.
 const PATIENCE: Duration = Duration::from_secs(30);
-/// Bodies up to this size go before room frames, which they hardly delay; larger ones go after them, which must not wait for
-/// bulk (`mesh.md` 3 j).
+/// Bodies up to this size are sent before room frames, which they barely delay. Larger ones are sent after room frames,
+/// which must not wait for bulk data.
 const URGENT: usize = 16 << 10;
 
-/// A question on its way to the link's task.
+/// A request queued for the link's task.
 #[derive(Debug)]
 pub(crate) struct Ask {
     body: Bytes,
     timeout: Duration,
     answer: oneshot::Sender<Result<Bytes, RequestError>>,
-    /// Its share of the budget, given back when it is over.
+    /// The request's share of the budget, released when the request ends.
     _share: OwnedSemaphorePermit,
 }
 
-/// Takes questions for one peer from any thread, as long as the budget lasts.
+/// Queues requests to one peer from any thread, within the budget.
 #[derive(Debug)]
 pub(crate) struct Asks {
     budget: Arc<Semaphore>,
-    /// Unbounded by itself: every question in it holds a share of the budget.
+    /// Bounded indirectly: every queued request holds a share of the budget.
     queue: mpsc::UnboundedSender<Ask>,
 }
 
-/// What [`Asks::ask`] gives back: the answer will come here.
+/// Receives the reply to a request queued with [`Asks::ask`].
 pub(crate) type Answered = oneshot::Receiver<Result<Bytes, RequestError>>;
 
 impl Asks {
-    /// The two ends.
+    /// Creates the queue and its receiving end.
     pub(crate) fn new() -> (Asks, mpsc::UnboundedReceiver<Ask>) {
         let (queue, waiting) = mpsc::unbounded_channel();
         (Asks { budget: Arc::new(Semaphore::new(BUDGET as usize)), queue }, waiting)
     }
 
-    /// Queues a question, or says why not.
+    /// Queues a request, unless it is too large, the budget is exhausted or the link has ended.
     pub(crate) fn ask(&self, body: Bytes, timeout: Duration) -> Result<Answered, RequestError> {
         let cost = match u32::try_from(body.len()) {
             Ok(len) if body.len() <= MAX_REQUEST => len + BOOKKEEPING,
@@ -90,7 +92,7 @@ impl Asks {
     }
 }
 
-/// Asks and waits for the answer; gives up early when the asker did.
+/// Sends a request and waits for the reply; stops early if the requester cancels.
 pub(crate) async fn ask(connection: Connection, ask: Ask) {
     let Ask { body, timeout, mut answer, _share } = ask;
     let received = AtomicUsize::new(0);
@@ -117,11 +119,11 @@ pub(crate) async fn ask(connection: Connection, ask: Ask) {
         result = in_time => result,
         () = answer.closed() => return,
     };
-    // The asker may have given up in this very moment.
+    // The requester may have just cancelled.
     let _ = answer.send(result);
 }
 
-/// Sends our roster and returns the peer's; `None` when the link broke or the peer refused.
+/// Sends the local roster and returns the peer's; `None` on a timeout, a lost link or a refusal.
 pub(crate) async fn push_pull(connection: Connection, roster: Bytes, limit: Duration) -> Option<Bytes> {
     let received = AtomicUsize::new(0);
     let exchange = exchange(&connection, Kind::PushPull, &roster, MAX_ROSTER, &received);
@@ -136,7 +138,7 @@ enum Exchange {
     TooLarge,
 }
 
-/// Sends a request and reads its answer, adding the bytes to `received` as they arrive.
+/// Sends a request and reads its reply, adding the bytes to `received` as they arrive.
 async fn exchange(
     connection: &Connection,
     kind: Kind,
@@ -151,8 +153,8 @@ async fn exchange(
     read_message(recv, limit, received).await
 }
 
-/// What a peer begins a stream with: a question, which is all there is, or the head of a pipe. `decoder` is a new one for
-/// [`MAX_FIRST`] bytes.
+/// Reads the first frame of a peer's bidirectional stream: a request, or the head of a pipe. `decoder` must be new and
+/// allow [`MAX_FIRST`] bytes.
 pub(crate) async fn receive(recv: &mut RecvStream, decoder: &mut Decoder) -> Option<(Kind, Bytes)> {
     let first = async {
         loop {
@@ -167,7 +169,7 @@ pub(crate) async fn receive(recv: &mut RecvStream, decoder: &mut Decoder) -> Opt
     timeout(PATIENCE, first).await.ok()?
 }
 
-/// Answers a question of a peer; `None` refuses it. A peer that no longer listens is no error.
+/// Replies to a peer's request; `None` refuses it. It is not an error if the peer has stopped reading.
 pub(crate) async fn respond(mut send: SendStream, answer: Option<Bytes>) {
     let (kind, mut body) = match answer.filter(|body| body.len() <= MAX_MESSAGE) {
         Some(body) => (Kind::Answer, body),
@@ -186,14 +188,14 @@ pub(crate) async fn respond(mut send: SendStream, answer: Option<Bytes>) {
     let _ = send.finish();
 }
 
-/// Gives a stream the place its body deserves.
+/// Sets the stream's priority from the kind and size of its body.
 fn rank(send: &SendStream, kind: Kind, len: usize) {
     let urgent = len <= URGENT || kind == Kind::PushPull;
-    // A stream that is closed already says so at the write that follows.
+    // This fails only on a closed stream, which the next write reports.
     let _ = send.set_priority(if urgent { priority::QUESTION } else { priority::BULK });
 }
 
-/// One frame that is all its stream carries.
+/// Reads a stream that carries exactly one frame.
 async fn read_message(mut recv: RecvStream, limit: usize, received: &AtomicUsize) -> Result<(Kind, Bytes), Exchange> {
     let (mut decoder, mut total) = (Decoder::new(limit), 0);
     while let Some(chunk) = recv.read_chunk(PROGRESS_BYTES, true).await.map_err(|_| Exchange::Lost)? {

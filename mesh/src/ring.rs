@@ -1,8 +1,13 @@
-//! Placement: from the nodes of a view to a table of 4,096 slots with owner, replica and witness.
+//! Slot placement by consistent hashing: maps the nodes of a view to the owner, replica and witness of each of the
+//! 4,096 slots.
 //!
-//! Invariants: a pure function of the set of ordinals, the same on every node, every architecture and every build (golden
-//! tables below); the three of a slot are distinct; when a node goes, each slot it owned falls to its former replica, so a
-//! crash moves no data (`mesh.md` 2.3). The ring is built once per view; lookups are an index.
+//! Invariants:
+//! - The table is a pure function of the set of ordinals, identical on every node, architecture and build (see the
+//!   golden tests).
+//! - The three nodes of a slot are distinct.
+//! - When a node is removed, each slot that it owned goes to the slot's former replica, so a crash moves no data.
+//!
+//! The ring is built once per view; a lookup is an array index.
 
 use std::hash::{Hash, Hasher};
 
@@ -14,7 +19,7 @@ use crate::{NodeId, SLOTS};
 const VNODES: u16 = 128;
 /// First byte of what is hashed for a point of the ring.
 const POINT: u8 = b'n';
-/// First byte of what is hashed for a slot, so that no slot ever falls exactly on a point by its bytes.
+/// The first byte hashed for a slot, so that the hash input of a slot never equals that of a point.
 const SLOT: u8 = b's';
 
 /// One point of a node on the ring. Its hash is written by hand over explicit bytes: a derive may change with the compiler.
@@ -43,7 +48,7 @@ impl Hash for SlotKey {
     }
 }
 
-/// Who owns which slot.
+/// The placement table: the owner, replica and witness of each slot.
 #[derive(Clone, PartialEq, Eq)]
 pub struct Table {
     slots: Vec<[Option<NodeId>; 3]>,
@@ -67,13 +72,13 @@ impl Table {
         Table { slots }
     }
 
-    /// The node that orders this slot; `None` without nodes or beyond [`SLOTS`].
+    /// The slot's owner; `None` if there are no nodes or `slot` is not below [`SLOTS`].
     pub fn owner(&self, slot: u16) -> Option<NodeId> {
         self.triple(slot)[0]
     }
 
-    /// Owner, sync replica and witness: the next distinct nodes on the ring (`semantics.md` 3); `None` where the cluster
-    /// has too few.
+    /// The slot's owner, replica and witness: the next distinct nodes on the ring. An entry is `None` if the cluster
+    /// has too few nodes.
     pub fn triple(&self, slot: u16) -> [Option<NodeId>; 3] {
         self.slots.get(usize::from(slot)).copied().unwrap_or_default()
     }
@@ -122,7 +127,7 @@ mod tests {
         ordinals.into_iter().map(NodeId).collect()
     }
 
-    /// xxh3 of all triples: one number that changes when any slot of a table does.
+    /// A hash of all replica sets, which changes when any slot of the table does.
     fn fingerprint(table: &Table) -> u64 {
         let bytes: Vec<u8> = (0..SLOTS)
             .flat_map(|slot| table.triple(slot))
@@ -173,21 +178,19 @@ mod tests {
             let takers: Vec<_> = moved.map(|slot| after.owner(slot)).collect();
             assert!(takers.iter().all(|owner| *owner == Some(NodeId(count))), "slots moved between nodes that stayed");
             let share = takers.len() * usize::from(count + 1) * 100 / usize::from(SLOTS);
-            assert!((60..150).contains(&share), "{count} nodes: the newcomer took {share} % of its share");
+            assert!((60..150).contains(&share), "{count} nodes: the new node took {share} % of its share");
         }
     }
 
     #[test]
     #[ignore = "run by cargo xtask sim members --figures"]
     fn figures() {
-        // Of this thread, in milliseconds: what others do on the machine does not count.
+        // CPU time of this thread in milliseconds, which excludes other load on the machine.
         let processor = || {
             let stat = std::fs::read_to_string("/proc/thread-self/schedstat").unwrap();
             stat.split_whitespace().next().unwrap().parse::<f64>().unwrap() / 1e6
         };
-        println!(
-            "| nodes | a table is built in | the busiest owns, of the average | slots that move when one more joins |"
-        );
+        println!("| nodes | time to build a table | busiest node's slots / average | slots moved when a node joins |");
         println!("|---|---|---|---|");
         for count in [3_u16, 30, 100, 300, 1000] {
             let mut took: Vec<_> = (0..9)

@@ -25,12 +25,12 @@ impl SplitMix {
         mixed ^ (mixed >> 31)
     }
 
-    /// A value below `bound`; zero when `bound` is zero. The bias is far below what jitter could show.
+    /// A value below `bound`, or zero if `bound` is zero. The modulo bias is negligible for jitter.
     pub(crate) fn below(&mut self, bound: u64) -> u64 {
         self.next().checked_rem(bound).unwrap_or(0)
     }
 
-    /// A duration between the two, to the microsecond.
+    /// A duration from `least` to `most` inclusive, with microsecond resolution.
     pub(crate) fn between(&mut self, least: Duration, most: Duration) -> Duration {
         let span = u64::try_from(most.saturating_sub(least).as_micros()).unwrap_or(u64::MAX);
         least + Duration::from_micros(self.below(span.saturating_add(1)))

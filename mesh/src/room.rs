@@ -1,11 +1,11 @@
-//! The name of a room across the cluster: namespace and room, joined by a zero byte.
+//! The cluster-wide key of a room: its namespace and name, joined by a zero byte.
 //!
-//! Invariants: a zero byte never occurs inside either part (namespaces and rooms are refused with control characters
-//! at the edge), so the key can be split again without a length; equal keys hash to equal slots on every node.
+//! Neither part contains a zero byte, because the gateway rejects names with control characters, so the key can be
+//! split without a length prefix. Equal keys map to the same slot on every node.
 
 use bytestring::ByteString;
 
-/// A room as the mesh knows it: `namespace \0 room`, cloned for free.
+/// The key of a room: `namespace \0 room`. Cloning is cheap.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub struct RoomKey(ByteString);
 
@@ -40,12 +40,12 @@ impl RoomKey {
         self.parts().1
     }
 
-    /// Byte by byte: a namespace is over before a search has got going.
+    /// Splits the key with a plain byte scan, which is faster than a substring search for short namespaces.
     fn parts(&self) -> (&str, &str) {
         self.0.bytes().position(|byte| byte == 0).map_or(("", ""), |at| (&self.0[..at], &self.0[at + 1..]))
     }
 
-    /// The slot that owns this room's order.
+    /// The slot that orders this room's messages.
     pub fn slot(&self) -> u16 {
         crate::slot_of(self.namespace(), self.room())
     }

@@ -1,8 +1,10 @@
-//! Where to look for a cluster: `HOST:PORT` seeds, resolved again and again.
+//! Cluster discovery: periodically resolves the `HOST:PORT` seeds and selects the addresses to dial.
 //!
-//! Invariants: nothing is cached, neither addresses nor failures (a headless service changes with every pod); tried
-//! quickly while we are alone and seldom but for ever afterwards, which heals a cluster that was split at birth
-//! (`mesh.md` 3a); a seed that cannot be resolved stops nobody.
+//! Invariants:
+//! - Neither addresses nor failures are cached, because a headless service changes with every pod.
+//! - Seeds are retried quickly while the node has no link, and slowly but indefinitely afterwards. This merges clusters
+//!   that formed separately.
+//! - A seed that cannot be resolved does not affect the others.
 
 use std::{
     collections::BTreeSet,
@@ -13,12 +15,12 @@ use std::{
 
 use crate::{Timings, dns, rng::SplitMix};
 
-/// First delay while alone; doubles up to `Timings::seed_retry`.
+/// The first retry delay while the node has no link; it doubles up to `Timings::seed_retry`.
 const FIRST_RETRY: Duration = Duration::from_millis(500);
-/// Addresses taken of one name; a cluster has at most a few hundred nodes, and any of them will do.
+/// The maximum number of addresses used per seed name. Any one node is enough to join the cluster.
 const MAX_ADDRESSES: usize = 32;
 
-/// When to try which seeds; a value.
+/// The schedule for resolving and dialling seeds. It performs no I/O.
 #[derive(Debug)]
 pub(crate) struct Seeds {
     names: Vec<String>,
@@ -30,14 +32,14 @@ pub(crate) struct Seeds {
     resolving: bool,
     /// Addresses being dialled.
     dialling: BTreeSet<SocketAddr>,
-    /// Addresses that are or turned out to be ourselves.
+    /// Addresses known to belong to this node.
     ourselves: BTreeSet<SocketAddr>,
     /// The result of the last resolution.
     resolved: Vec<SocketAddr>,
 }
 
 impl Seeds {
-    /// Due at once. `ourselves` is where we know to be.
+    /// Creates a schedule that is due immediately. `own_addresses` are the known addresses of this node.
     pub(crate) fn new(
         names: Vec<String>,
         timings: &Timings,
@@ -62,7 +64,7 @@ impl Seeds {
         self.next
     }
 
-    /// The seeds to resolve now, if any; `alone` says that we have no link.
+    /// The seed names to resolve now, if any. `alone` is set if the node has no link.
     pub(crate) fn handle_timeout(&mut self, alone: bool, now: Instant) -> Option<Vec<String>> {
         if now < self.next {
             return None;
@@ -75,7 +77,7 @@ impl Seeds {
         free.then(|| self.names.clone())
     }
 
-    /// They resolved to this; what comes back is to be dialled.
+    /// Records the resolved addresses and returns those that should be dialled.
     pub(crate) fn handle_resolved(
         &mut self,
         found: Vec<SocketAddr>,
@@ -95,17 +97,17 @@ impl Seeds {
         self.resolved.iter().filter(|addr| !self.ourselves.contains(addr)).count()
     }
 
-    /// A dial of this address, perhaps one of ours, is over.
+    /// Records that a dial of `addr` has ended, whether or not it is a seed.
     pub(crate) fn handle_dialled(&mut self, addr: SocketAddr) {
         self.dialling.remove(&addr);
     }
 
-    /// This address is ourselves.
+    /// Records that `addr` belongs to this node.
     pub(crate) fn handle_ourselves(&mut self, addr: SocketAddr) {
         self.ourselves.insert(addr);
     }
 
-    /// We lost our last peer: look for others soon.
+    /// Schedules an early retry after the node lost its last link.
     pub(crate) fn handle_alone(&mut self, now: Instant) {
         self.next = self.next.min(now + self.retry);
     }

@@ -1,12 +1,15 @@
-//! Who may talk: certificates derived from the cluster key, and the check that a peer is the node it says.
+//! Mutual TLS between nodes: certificates derived from the cluster key, and the check of a peer's identity.
 //!
-//! Invariants: the authority's key comes from the cluster key by HKDF, so whoever holds the key is a node and nobody else;
-//! every process signs its own leaf with a fresh key; both sides verify; TLS 1.3 only, no early data, no tickets (a replayed
-//! frame is never worth a saved round trip). Certificates do not expire: their key lives as long as the process.
+//! Invariants:
+//! - The certificate authority's key is derived from the cluster key with HKDF, so exactly the holders of that key can
+//!   join.
+//! - Every process signs its own leaf certificate, with a fresh key. Both sides verify the other's certificate.
+//! - Only TLS 1.3 is used, without early data or session tickets: a saved round trip is not worth the risk of replay.
+//! - Certificates do not expire; a leaf key lives as long as its process.
 //!
-//! Two keys at once: both sides of a handshake name the authorities they accept (`certificate_authorities`, RFC 8446 4.2.4),
-//! each named after its key, and the other side shows a leaf of the newest that both know. So nodes with the old key, both
-//! keys and the new key talk as long as each pair shares one, in whatever order they were told.
+//! Key rotation: each authority is named after its key, and both sides of a handshake list the authorities that they
+//! accept (`certificate_authorities`, RFC 8446 4.2.4). The other side presents a leaf for the newest common one. Any
+//! two nodes that share a key can therefore connect, regardless of the order in which they were rotated.
 
 use std::sync::Arc;
 
@@ -31,9 +34,9 @@ use rustls::{
 
 use crate::{ClusterKey, ClusterKeys, NodeId};
 
-/// What the endpoint speaks; a peer with another value cannot finish its handshake.
+/// The ALPN protocol name. A peer with a different one fails the handshake.
 const ALPN: &[u8] = b"starling-mesh/1";
-/// A name every node's certificate has: seeds are dialled before we know who they are.
+/// A name in every node's certificate, used to dial seeds whose ordinal is not known yet.
 pub(crate) const ANY_NODE: &str = "any.starling";
 /// DER of a PKCS#8 version 1 wrapper around a 32-byte Ed25519 seed (RFC 8410, section 7).
 const PKCS8_ED25519: [u8; 16] = [0x30, 0x2e, 2, 1, 0, 0x30, 5, 6, 3, 0x2b, 0x65, 0x70, 4, 0x22, 4, 0x20];
@@ -43,21 +46,21 @@ pub(crate) fn name_of(node: NodeId) -> String {
     format!("{node}.starling")
 }
 
-/// Both directions of the endpoint, and whom they trust.
+/// The server and client TLS configurations of the endpoint, and their trust anchors.
 pub(crate) struct Crypto {
     pub(crate) server: Arc<QuicServerConfig>,
     pub(crate) client: Arc<QuicClientConfig>,
     pub(crate) trust: Trust,
 }
 
-/// The authorities of the keys we accept.
+/// The certificate authorities of the accepted cluster keys.
 pub(crate) struct Trust {
     roots: Arc<RootCertStore>,
     algorithms: WebPkiSupportedAlgorithms,
 }
 
 impl Trust {
-    /// Whether the certificate of this connection, which its handshake verified, would be accepted now.
+    /// Whether the peer certificate of an established connection is signed by a currently accepted authority.
     pub(crate) fn accepts(&self, connection: &quinn::Connection) -> bool {
         leaf_of(connection).is_some_and(|leaf| self.accepts_leaf(&leaf))
     }
@@ -65,12 +68,12 @@ impl Trust {
     fn accepts_leaf(&self, leaf: &CertificateDer<'_>) -> bool {
         let Ok(parsed) = ParsedCertificate::try_from(leaf) else { return false };
         let (roots, algorithms) = (&self.roots, self.algorithms.all);
-        // Our certificates do not expire: any time of theirs would do, and the handshake asks this clock too.
+        // The certificates do not expire, so the time is irrelevant; the handshake reads the same clock.
         verify_server_cert_signed_by_trust_anchor(&parsed, roots, &[], UnixTime::now(), algorithms).is_ok()
     }
 }
 
-/// Certificates and configurations for `node`; an error is a defect of this build.
+/// Builds the certificates and TLS configurations of `node`. An error indicates a bug.
 pub(crate) fn crypto(keys: &ClusterKeys, node: NodeId) -> Result<Crypto, String> {
     let defect = |error: &dyn std::fmt::Display| error.to_string();
     let provider = Arc::new(rustls::crypto::ring::default_provider());
@@ -116,12 +119,13 @@ pub(crate) fn crypto(keys: &ClusterKeys, node: NodeId) -> Result<Crypto, String>
     })
 }
 
-/// Our certificates, newest key first, each with the name of the authority that signed it.
+/// This node's leaf certificates, newest key first, each with the name of its authority.
 #[derive(Debug)]
 struct Leaves(Vec<(DistinguishedName, Arc<CertifiedKey>)>);
 
 impl Leaves {
-    /// The newest whose authority the peer `accepts`. A peer that accepts none gets the newest, and its refusal says why.
+    /// The newest leaf whose authority the peer `accepts`. If there is none, the newest leaf is sent, so the peer
+    /// reports a meaningful error.
     fn accepted_by(&self, accepts: impl Fn(&[u8]) -> bool) -> Option<Arc<CertifiedKey>> {
         let known = self.0.iter().find(|(name, _)| accepts(name.as_ref()));
         known.or(self.0.first()).map(|(_, leaf)| leaf.clone())
@@ -145,7 +149,8 @@ impl ResolvesClientCert for Leaves {
     }
 }
 
-/// The usual verification of a server, which also tells the server whom we accept: it then shows a certificate we do.
+/// Standard server verification that also advertises the accepted authorities, so the server can pick a matching
+/// certificate.
 #[derive(Debug)]
 struct Telling {
     verifier: Arc<WebPkiServerVerifier>,
@@ -210,7 +215,7 @@ fn names(leaf: &CertificateDer<'_>, node: NodeId) -> bool {
 
 type Certificates = (CertificateDer<'static>, Vec<CertificateDer<'static>>, PrivateKeyDer<'static>);
 
-/// The authority, the same on every node, and a fresh leaf of ours signed by it.
+/// Derives the authority, which is the same on every node, and creates a fresh leaf for `node` signed by it.
 fn certificates(key: &ClusterKey, node: NodeId) -> Result<Certificates, rcgen::Error> {
     let pkcs8 = [&PKCS8_ED25519[..], &key.derive("mesh authority")].concat();
     let authority_key = KeyPair::from_pkcs8_der_and_sign_algo(&PrivatePkcs8KeyDer::from(pkcs8), &PKCS_ED25519)?;

@@ -1,7 +1,7 @@
-//! What the cluster looks like: its members and the slot table that follows from them.
+//! The local view of the cluster: its members and the slot table derived from them.
 //!
-//! Invariants: a view is immutable and its `version` rises by one with every change at this node (versions of different
-//! nodes are unrelated); `table` is built from exactly the nodes in `members`.
+//! A view is immutable. Its `version` increases by one with every change on this node; versions on different nodes are
+//! unrelated. `table` is built from exactly the nodes in `members`.
 
 use std::{net::SocketAddr, sync::Arc};
 
@@ -10,30 +10,30 @@ use crate::{NodeId, Table};
 /// How this node sees a member.
 #[derive(Copy, Clone, PartialEq, Eq, Debug)]
 pub enum MemberState {
-    /// Answers probes.
+    /// The member replies to probes.
     Alive,
-    /// Missed a probe and has not refuted it yet. Still owns its slots.
+    /// The member missed a probe and has not refuted the suspicion yet. It still owns its slots.
     Suspect,
-    /// Announced that it is going; owns no slots, still has clients and links.
+    /// The member is shutting down gracefully. It owns no slots but still has clients and links.
     Draining,
-    /// Declared dead or left.
+    /// The member was declared dead or has left.
     Down,
 }
 
 /// One process of the cluster.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Member {
-    /// Its ordinal.
+    /// The member's ordinal.
     pub node: NodeId,
-    /// Its name for people.
+    /// The member's human-readable name.
     pub name: String,
-    /// Its process start.
+    /// Identifies the member's incarnation; it increases with every restart.
     pub generation: u64,
-    /// Where its mesh listens.
+    /// The member's mesh address.
     pub addr: SocketAddr,
-    /// What we think of it.
+    /// The member's state as seen by this node.
     pub state: MemberState,
-    /// It is down, and was draining before: it had said that it would go.
+    /// The member is down after draining, so it left gracefully.
     pub left: bool,
 }
 
@@ -42,10 +42,11 @@ pub struct Member {
 pub struct View {
     /// Counts the views of this process, from 1.
     pub version: u64,
-    /// The members that own slots (alive or suspect, ourselves included), ascending by node.
+    /// The members that own slots (alive or suspect, including this node), sorted by ordinal.
     pub members: Vec<Member>,
-    /// Known members that own none: draining, down or gone. Ascending by node. For display and for draining peers.
+    /// The known members that own no slots (draining or down), sorted by ordinal. Used for display and to reach
+    /// draining peers.
     pub outside: Vec<Member>,
-    /// Who owns which slot.
+    /// The slot placement for `members`.
     pub table: Arc<Table>,
 }

@@ -1,11 +1,11 @@
-//! Flow between nodes: a lane that is not taken stops alone, and what is urgent passes what is much.
+//! Flow control between nodes: a stalled lane blocks only itself, and urgent traffic overtakes bulk traffic.
 //!
-//! Invariants: real sockets and default timings; narrow lines are proxies.
+//! The tests use real sockets and default timings. Proxies limit the bandwidth.
 
 #![allow(
     clippy::unwrap_used,
     clippy::disallowed_methods,
-    reason = "helpers of tests fail the test; durations are what is reported"
+    reason = "test helpers panic to fail the test, and tests measure real time"
 )]
 
 mod common;
@@ -23,14 +23,14 @@ use common::{
 };
 use mesh::{LANE_HARD_BYTES, LANES, LaneInfo, NodeId, SendError};
 
-/// What may wait outside of our lane: one stream window, the block being read, and the batch between the two.
+/// The bytes that may be buffered outside the lane: one stream window, the read buffer and the batch being written.
 const BEYOND_LANE: usize = 1 << 20;
 
 fn lane(node: &Node, number: u8) -> LaneInfo {
     node.mesh.links()[0].lanes[usize::from(number)]
 }
 
-/// Sends to node 1 until the lane is full and stays so; how many frames it took.
+/// Sends to node 1 until the lane stays full, and returns the number of accepted frames.
 fn fill(node: &Node, number: u8, frame: &Bytes) -> usize {
     let (mut taken, mut since) = (0, Instant::now());
     wait("a lane that stays full", Duration::from_secs(20), || {
@@ -72,7 +72,7 @@ fn a_lane_that_is_not_taken_is_bounded_and_the_other_lanes_and_questions_go_on()
             assert_eq!(first.ask(1, &b"echo"[..], Duration::from_secs(5)), Ok(Bytes::from_static(b"echo")));
             slowest = slowest.max(asked.elapsed());
         }
-        eprintln!("slowest of 50 questions beside a held lane and three busy ones: {slowest:?}");
+        eprintln!("slowest of 50 requests beside a held lane and three busy ones: {slowest:?}");
         assert!(slowest < Duration::from_secs(2), "{slowest:?}");
     });
     wait("the frames of the other lanes", Duration::from_secs(20), || {
@@ -83,10 +83,10 @@ fn a_lane_that_is_not_taken_is_bounded_and_the_other_lanes_and_questions_go_on()
     assert!((1..LANES).all(|number| lane(&first, number).sent_frames == FRAMES as u64));
 
     second.recorder.held.store(0, SeqCst);
-    wait("what was held", Duration::from_secs(10), || second.received(0, 0) == taken);
+    wait("the held frames", Duration::from_secs(10), || second.received(0, 0) == taken);
 }
 
-/// Two nodes with 4 Mbit/s between them, and all lanes of the first full of bulk until `done`.
+/// Runs `work` on two nodes joined at 4 Mbit/s, while all lanes of the first are saturated.
 fn saturated(work: impl FnOnce(&Node, &Node)) {
     let proxies = [Proxy::new(1), Proxy::new(2)];
     let first = Node::behind(&proxies[0], config(0, 1, &[]));
@@ -135,11 +135,11 @@ fn questions_and_gossip_pass_full_lanes_on_a_narrow_line() {
             })
             .collect();
         took.sort_unstable();
-        eprintln!("questions past full lanes at 4 Mbit/s: p50 {:?}, slowest {:?}", took[20], took[39]);
+        eprintln!("requests with full lanes at 4 Mbit/s: p50 {:?}, slowest {:?}", took[20], took[39]);
         // Long enough for a false suspicion to become a false death.
         let start = Instant::now();
         wait("six seconds of full lanes", Duration::from_secs(7), || start.elapsed() > Duration::from_secs(6));
-        // A starved machine may suspect for a moment; nobody may act on it.
+        // An overloaded machine may briefly suspect a peer, but the membership must not change.
         for (node, before) in [first, second].into_iter().zip(before) {
             assert!(views(node)[before..].iter().all(|members| *members == [0, 1]), "{:?}", views(node));
         }
@@ -150,7 +150,7 @@ fn questions_and_gossip_pass_full_lanes_on_a_narrow_line() {
 
 fn took_little(asked: Instant) -> Duration {
     let took = asked.elapsed();
-    assert!(took < Duration::from_secs(2), "a question took {took:?}");
+    assert!(took < Duration::from_secs(2), "a request took {took:?}");
     took
 }
 
@@ -159,7 +159,7 @@ fn lanes_share_a_narrow_line_evenly() {
     saturated(|_, second| {
         let arrived = || (0..LANES).map(|number| second.received(0, number)).collect::<Vec<_>>();
         let start = Instant::now();
-        wait("3 MiB over the narrow line", Duration::from_secs(30), || {
+        wait("3 MiB over the slow link", Duration::from_secs(30), || {
             arrived().iter().sum::<usize>() > (3 << 20) / (32 << 10)
         });
         let arrived = arrived();

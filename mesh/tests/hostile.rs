@@ -1,12 +1,12 @@
-//! Strangers on the mesh port, and members that misbehave: refused, counted by reason, and nobody else notices.
+//! Unauthenticated clients and misbehaving members are refused and counted by reason, without affecting other nodes.
 //!
-//! Invariants: in every case two honest nodes exchange frames meanwhile (the canary), and their members, links and table are
-//! afterwards what they were before.
+//! In every test two correct nodes exchange frames throughout (the canary), and their members, links and slot table
+//! must be unchanged afterwards.
 
 #![allow(
     clippy::unwrap_used,
     clippy::disallowed_methods,
-    reason = "helpers of tests fail the test; durations are what is reported"
+    reason = "test helpers panic to fail the test, and tests measure real time"
 )]
 
 mod common;
@@ -33,12 +33,12 @@ fn refused(node: &Node, reason: RefusalReason) -> u64 {
     node.mesh.stats().refused_for(reason)
 }
 
-/// What must be afterwards what it was before.
+/// The cluster state that a test must leave unchanged.
 #[derive(Debug, PartialEq)]
 struct State {
     members: Vec<u16>,
     owners: Vec<Option<NodeId>>,
-    /// Of the two honest nodes.
+    /// The link events between the two correct nodes.
     links: Vec<(u16, u64, bool)>,
 }
 
@@ -51,8 +51,8 @@ fn state(node: &Node) -> State {
     }
 }
 
-/// Does `work` while frames go back and forth between the two, each within the five seconds that a starved machine may need;
-/// the slowest round trip.
+/// Runs `work` while the two nodes exchange frames, and also returns the slowest round trip. Each frame must arrive
+/// within five seconds, which allows for an overloaded machine.
 fn beside_canary<T>(nodes: &[Node; 2], work: impl FnOnce() -> T) -> (T, Duration) {
     struct Done<'a>(&'a AtomicBool);
     impl Drop for Done<'_> {
@@ -89,12 +89,12 @@ fn beside_canary<T>(nodes: &[Node; 2], work: impl FnOnce() -> T) -> (T, Duration
         };
         (result, canary.join().unwrap())
     });
-    wait("the members of before", Duration::from_secs(10), || nodes.each_ref().map(state) == before);
+    wait("the original membership", Duration::from_secs(10), || nodes.each_ref().map(state) == before);
     result
 }
 
-/// Sends datagrams, one after the other and from several ports, as fast as it may: how many, and the processor time the
-/// node's thread took beyond what it took before in the same time.
+/// Sends `datagrams` in rotation from several ports at the given rate. Returns the number sent and the CPU time that
+/// the node's thread used above its idle rate.
 fn flood(node: &Node, datagrams: &[Vec<u8>], per_second: u32, lasting: Duration) -> (u32, Duration) {
     let sockets: Vec<_> = (0..20).map(|_| UdpSocket::bind("127.0.0.1:0").unwrap()).collect();
     let idle = node.cpu();
@@ -114,7 +114,7 @@ fn flood(node: &Node, datagrams: &[Vec<u8>], per_second: u32, lasting: Duration)
     (sent, (node.cpu() - busy).saturating_sub(idle))
 }
 
-/// Bytes that repeat only after a long while.
+/// Deterministic pseudo-random bytes.
 fn noise(seed: u64, len: usize) -> Vec<u8> {
     let mut state = seed;
     let next = |_| {
@@ -124,7 +124,7 @@ fn noise(seed: u64, len: usize) -> Vec<u8> {
     (0..len).map(next).collect()
 }
 
-/// What strangers send: noise of every size, and what begins like QUIC.
+/// Invalid datagrams: random bytes of many sizes, some with a QUIC-like header.
 fn garbage() -> Vec<Vec<u8>> {
     let mut all: Vec<_> = (0..200).map(|n| noise(n, usize::try_from(n).unwrap() * 7 % 1_450)).collect();
     for (n, datagram) in (0_u64..).zip(&mut all) {
@@ -161,7 +161,7 @@ fn a_flood_of_garbage_and_of_replayed_datagrams_costs_little_and_changes_nothing
     }
 }
 
-/// First datagrams of real handshakes that nobody answers.
+/// The initial datagrams of real handshakes that are never completed.
 fn first_datagrams(count: usize) -> Vec<Vec<u8>> {
     let evil = Evil::new(&key(), 9);
     let hole = UdpSocket::bind("127.0.0.1:0").unwrap();
@@ -185,9 +185,9 @@ fn a_flood_of_handshakes_that_nobody_finishes_keeps_no_newcomer_out() {
         let busy = nodes[0].cpu();
         let (sent, _) = flood(&nodes[0], &datagrams, 2_000, Duration::from_secs(2));
         let cpu = nodes[0].cpu() - busy;
-        // While they are half open: a node that proves its address and its key.
+        // A valid node must be able to join while the handshakes are half open.
         let third = Node::join(2, 1, &[nodes[0].addr]);
-        wait("a newcomer's links", Duration::from_secs(20), || third.linked(0, 1) && third.linked(1, 1));
+        wait("the links of a new node", Duration::from_secs(20), || third.linked(0, 1) && third.linked(1, 1));
         wait("half-open handshakes to end", Duration::from_secs(5), || refused(&nodes[0], RefusalReason::Timeout) > 0);
         (sent, cpu)
     });
@@ -195,7 +195,7 @@ fn a_flood_of_handshakes_that_nobody_finishes_keeps_no_newcomer_out() {
     eprintln!(
         "{sent} first datagrams: {late} timed out, {crowded} turned away, {cpu:?} of processor time, canary {slowest:?}"
     );
-    // A hundred at a time, each for a second; beyond that an address must prove itself first.
+    // At most a hundred are half open at a time, each for a second; further clients must validate their address first.
     assert!(late <= 600 && sent > 1_000, "{late} of {sent} were half open");
 }
 
@@ -206,11 +206,11 @@ fn strangers_and_misfits_are_refused_each_with_a_reason_they_can_read() {
     beside_canary(&nodes, || {
         let other = ClusterKey::from_bytes(b"another cluster key, also long enough....").unwrap();
         let stranger = Evil::new(&other, 9);
-        // The client of TLS 1.3 is done before the server looked at its certificate.
+        // A TLS 1.3 client completes its handshake before the server has verified its certificate.
         let connection = stranger.connect(addr);
         let error = stranger.run(connection.closed());
         assert!(error.to_string().contains("UnknownIssuer") || error.to_string().contains("unknown"), "{error}");
-        wait("it to be counted", Duration::from_secs(2), || refused(&nodes[0], RefusalReason::Key) == 1);
+        wait("the refusal to be counted", Duration::from_secs(2), || refused(&nodes[0], RefusalReason::Key) == 1);
 
         let evil = Evil::new(&key(), 9);
         let cases = [
@@ -228,11 +228,11 @@ fn strangers_and_misfits_are_refused_each_with_a_reason_they_can_read() {
             let _stream = evil.say(&connection, &said);
             let (_, told) = evil.closed(&connection);
             assert!(told.contains(words), "{told}");
-            wait("it to be counted", Duration::from_secs(2), || refused(&nodes[0], reason) == before + 1);
+            wait("the refusal to be counted", Duration::from_secs(2), || refused(&nodes[0], reason) == before + 1);
         }
         let silent = evil.connect(addr);
         assert_eq!(evil.closed(&silent).1, "greeting took too long");
-        wait("it to be counted", Duration::from_secs(2), || refused(&nodes[0], RefusalReason::Timeout) == 1);
+        wait("the refusal to be counted", Duration::from_secs(2), || refused(&nodes[0], RefusalReason::Timeout) == 1);
     });
 }
 
@@ -246,8 +246,8 @@ fn a_member_that_sends_what_is_no_frame_loses_its_link_and_nothing_else_happens(
         ("a lane without number", frame(LANE, &[])),
         ("a hello where a lane was due", frame(HELLO, &[])),
         ("a length beyond the limit", lane(&raw(u32::MAX, APPLICATION, 1, 0, b""))),
-        ("a kind that is unknown and must be known", lane(&raw(0, 0x7f, 1, 0, b""))),
-        ("a version that is unknown and must be known", lane(&raw(0, APPLICATION, 9, 0, b""))),
+        ("an unknown kind that is not skippable", lane(&raw(0, 0x7f, 1, 0, b""))),
+        ("an unknown version that is not skippable", lane(&raw(0, APPLICATION, 9, 0, b""))),
         ("a hello inside a lane", lane(&frame(HELLO, &[]))),
         ("gossip larger than a packet", frame(GOSSIP, &[0; 2_000])),
     ];
@@ -256,7 +256,7 @@ fn a_member_that_sends_what_is_no_frame_loses_its_link_and_nothing_else_happens(
         for (generation, (what, said)) in (1..).zip(streams) {
             let before = refused(&nodes[0], RefusalReason::Malformed);
             let (connection, _control) = evil.greet(nodes[0].addr, 9, generation);
-            wait("its link", Duration::from_secs(2), || nodes[0].linked(9, generation));
+            wait("the peer's link", Duration::from_secs(2), || nodes[0].linked(9, generation));
             let _stream = evil.say(&connection, &said);
             assert_eq!(evil.closed(&connection).0, MALFORMED, "{what}");
             wait("the link to end", Duration::from_secs(2), || !nodes[0].linked(9, generation));
@@ -272,8 +272,8 @@ fn what_a_member_may_send_and_nobody_understands_is_counted_and_its_link_stays()
     beside_canary(&nodes, || {
         let evil = Evil::new(&key(), 9);
         let (connection, mut control) = evil.greet(nodes[0].addr, 9, 1);
-        wait("its link", Duration::from_secs(2), || nodes[0].linked(9, 1));
-        // Kinds and versions of a later minor, which it marks as such: on the control stream, in a lane, as a stream.
+        wait("the peer's link", Duration::from_secs(2), || nodes[0].linked(9, 1));
+        // Skippable kinds and versions from a newer release: on the control stream, in a lane, and as a new stream.
         let later = |body: &[u8]| raw(u32::try_from(body.len()).unwrap(), 0x7f, 1, 1, body);
         evil.run(async { control.write_all(&later(b"news")).await.unwrap() });
         let newer = raw(3, APPLICATION, 2, 1, b"abc");
@@ -288,7 +288,9 @@ fn what_a_member_may_send_and_nobody_understands_is_counted_and_its_link_stays()
             let mut stream = evil.say(&connection, &frame(GOSSIP, packet));
             let _ = stream.finish();
         }
-        wait("four packets of no gossip", Duration::from_secs(2), || refused(&nodes[0], RefusalReason::Gossip) == 4);
+        wait("four malformed gossip packets", Duration::from_secs(2), || {
+            refused(&nodes[0], RefusalReason::Gossip) == 4
+        });
         let ask = |bytes: Vec<u8>| {
             evil.run(async {
                 let (mut send, mut recv) = connection.open_bi().await.unwrap();
@@ -321,7 +323,7 @@ fn a_member_that_opens_all_streams_it_may_and_reads_none_holds_a_bounded_amount(
     beside_canary(&nodes, || {
         let evil = Evil::new(&key(), 9);
         let (connection, _control) = evil.greet(nodes[0].addr, 9, 1);
-        wait("its link", Duration::from_secs(2), || nodes[0].linked(9, 1));
+        wait("the peer's link", Duration::from_secs(2), || nodes[0].linked(9, 1));
         let held = evil.run(async {
             let mut held = Vec::new();
             let patience = Duration::from_millis(500);
@@ -335,14 +337,14 @@ fn a_member_that_opens_all_streams_it_may_and_reads_none_holds_a_bounded_amount(
         let mut taken = 0;
         let large = Bytes::from(vec![0; 64 << 10]);
         let mut since = Instant::now();
-        wait("its lane to be full", Duration::from_secs(10), || {
+        wait("the lane to the peer to be full", Duration::from_secs(10), || {
             while nodes[0].mesh.send(NodeId(9), 0, large.clone()).is_ok() {
                 (taken, since) = (taken + large.len(), Instant::now());
             }
             since.elapsed() > Duration::from_millis(300)
         });
-        // quinn's own default window of the one that does not read, and our lane.
-        assert!(taken <= LANE_HARD_BYTES + (3 << 20), "{taken} bytes for one that reads nothing");
+        // The bound is the non-reading peer's default quinn window plus the local lane.
+        assert!(taken <= LANE_HARD_BYTES + (3 << 20), "{taken} bytes accepted for a peer that reads nothing");
         assert_eq!(refused(&nodes[0], RefusalReason::Malformed), 0);
         drop(held);
         connection.close(0_u32.into(), b"");

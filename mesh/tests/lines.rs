@@ -1,12 +1,12 @@
-//! Bad lines between three meshes: what a lane promises while datagrams are lost, repeated, overtaken and cut off.
+//! Lane guarantees between three meshes while datagrams are lost, duplicated, reordered or blocked.
 //!
-//! Invariants: seeded lines, real sockets. A lane promises that frames arrive in order and once, and that whatever is lost
-//! when a link breaks is told by `LinkDown`; to send it again is the business of slots (`xtask/e2e/links.test.mjs`).
+//! The tests use real sockets and seeded faults. A lane delivers frames in order and at most once, and `LinkDown`
+//! signals any loss. Resending is the job of the slots (`xtask/e2e/links.test.mjs`).
 
 #![allow(
     clippy::unwrap_used,
     clippy::disallowed_methods,
-    reason = "helpers of tests fail the test; durations are what is reported"
+    reason = "test helpers panic to fail the test, and tests measure real time"
 )]
 
 mod common;
@@ -21,7 +21,7 @@ use common::{
 };
 use mesh::{LANES, NodeId, SendError};
 
-/// Three nodes, each reached through a line of its own.
+/// Three nodes, each behind its own proxy.
 fn three() -> ([Node; 3], [Proxy; 3]) {
     let proxies = [11, 12, 13].map(Proxy::new);
     let seeds = [proxies[0].addr];
@@ -88,7 +88,11 @@ fn frames_arrive_once_and_in_order_over_lines_that_lose_repeat_and_overtake() {
             })
         });
         let counts: Vec<_> = proxies.iter().map(Proxy::counts).collect();
-        eprintln!("{what}: {} frames in {:?}, datagrams passed and spoiled {counts:?}", 24 * FRAMES, start.elapsed());
+        eprintln!(
+            "{what}: {} frames in {:?}, datagrams forwarded and impaired {counts:?}",
+            24 * FRAMES,
+            start.elapsed()
+        );
         for (from, to) in pairs() {
             let seen = nodes[usize::from(to)].recorder.seen.lock().unwrap();
             for lane in 0..LANES {
@@ -99,16 +103,16 @@ fn frames_arrive_once_and_in_order_over_lines_that_lose_repeat_and_overtake() {
         }
     }
     proxies.iter().for_each(|proxy| proxy.set(Line::default()));
-    // Which line a link takes depends on who dialled it.
+    // The proxy that a link uses depends on which side dialled, so sum over all of them.
     let spoiled: u64 = proxies.iter().map(|proxy| proxy.counts().1).sum();
-    assert!(spoiled > 100, "{spoiled} datagrams were lost, repeated or overtaken");
+    assert!(spoiled > 100, "{spoiled} datagrams were lost, duplicated or reordered");
     assert_eq!(nodes.each_ref().map(Node::links), links, "no link broke");
 }
 
 #[test]
 fn what_a_broken_link_takes_with_it_is_the_end_of_what_was_sent_before_it() {
     let (nodes, proxies) = three();
-    // Longer than a link stays open in silence.
+    // The partition lasts longer than a link's idle timeout.
     std::thread::scope(|scope| {
         let sending = scope.spawn(|| traffic(&nodes, 2_500, Duration::from_millis(4)));
         wait("frames", Duration::from_secs(5), || nodes[1].received(0, 0) > 50);
@@ -118,7 +122,7 @@ fn what_a_broken_link_takes_with_it_is_the_end_of_what_was_sent_before_it() {
         });
         proxies.iter().for_each(|proxy| proxy.set(Line::default()));
         let took = wait("all links again", Duration::from_secs(20), || formed(&nodes));
-        eprintln!("whole again {took:?} after the lines were");
+        eprintln!("all links restored {took:?} after the partition ended");
         sending.join().unwrap();
     });
     wait("the last frames", Duration::from_secs(10), || {
@@ -134,7 +138,10 @@ fn what_a_broken_link_takes_with_it_is_the_end_of_what_was_sent_before_it() {
         for lane in 0..LANES {
             let numbers: Vec<_> = seen.frames[&(from, lane)].iter().map(number).collect();
             let holes = numbers.windows(2).filter(|pair| pair[1] != pair[0] + 1).count();
-            assert!(numbers.is_sorted_by(|before, after| before < after), "from {from} to {to}: repeated or overtaken");
+            assert!(
+                numbers.is_sorted_by(|before, after| before < after),
+                "from {from} to {to}: duplicated or reordered"
+            );
             assert!(holes <= breaks, "{holes} holes for {breaks} broken links from {from} to {to}");
         }
     }

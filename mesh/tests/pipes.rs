@@ -1,11 +1,11 @@
-//! Pipes between real nodes: whole or not at all, never more on the way than their budget, and never in the way of rooms.
+//! Pipes between real nodes: data arrives intact or the pipe fails, budgets hold, and lanes are not blocked.
 //!
-//! Invariants: real sockets and default timings; peers that break the rules write their bytes by hand (`common::evil`).
+//! The tests use real sockets and default timings. A hand-written peer sends the protocol violations.
 
 #![allow(
     clippy::unwrap_used,
     clippy::disallowed_methods,
-    reason = "helpers of tests fail the test; durations are what is reported"
+    reason = "test helpers panic to fail the test, and tests measure real time"
 )]
 
 mod common;
@@ -23,7 +23,7 @@ use common::{
 };
 use mesh::{MAX_HEAD, NodeId, Pipe, PipeError, PipeUse, RefusalReason};
 
-/// What one pipe may have on the way.
+/// The maximum unacknowledged bytes of one pipe.
 const WINDOW: usize = 32 << 10;
 
 fn block<T>(work: impl Future<Output = T>) -> T {
@@ -50,7 +50,7 @@ fn pipe(nodes: &[Node; 2], what: PipeUse) -> [Pipe; 2] {
     [near, far]
 }
 
-/// Everything up to the end.
+/// Reads a pipe to its end.
 async fn all(pipe: &Pipe) -> Result<Vec<u8>, PipeError> {
     let mut whole = Vec::new();
     while let Some(piece) = pipe.recv().await? {
@@ -66,7 +66,7 @@ fn what_goes_in_comes_out_whole_both_ways_at_once_however_large() {
     for what in [PipeUse::Brief, PipeUse::Lasting] {
         let [near, far] = pipe(&nodes, what);
         let large: Bytes = (0..3_000_000_u32).map(|n| n.to_le_bytes()[n as usize % 3]).collect();
-        // Both ways at once: each side sends, takes, and goes on listening until the other has everything too.
+        // Both sides send and receive at once, and keep receiving until the other side has everything too.
         let whole: [Mutex<Vec<u8>>; 2] = Default::default();
         let take = async |pipe: &Pipe, whole: &Mutex<Vec<u8>>| {
             while let Some(piece) = pipe.recv().await.unwrap() {
@@ -101,7 +101,7 @@ fn a_pipe_that_is_dropped_is_never_taken_for_one_that_ended() {
     });
     drop(near);
     assert_eq!(block(all(&far)), Ok(b"whole".to_vec()));
-    // The other way too: whoever sends learns that nobody reads.
+    // In the other direction, the sender gets an error when the receiver drops the pipe.
     let [near, far] = pipe(&nodes, PipeUse::Brief);
     drop(far);
     let heard = block(async { tokio::try_join!(near.send(vec![0; 4 * WINDOW].into()), near.recv()) });
@@ -126,7 +126,7 @@ fn where_there_is_no_way_or_no_room_the_opener_is_told_at_once() {
         }
     });
     assert_eq!((refusal, held.len()), (PipeError::Full, 1_024));
-    assert!(nodes[0].ask(1, "echo", Duration::from_secs(1)).is_ok(), "a question finds a stream all the same");
+    assert!(nodes[0].ask(1, "echo", Duration::from_secs(1)).is_ok(), "a request still gets a stream");
     held.pop();
     assert!(block(open()).is_ok());
 }
@@ -154,9 +154,9 @@ fn pipes_that_nobody_reads_stop_at_their_budget_and_rooms_do_not_notice() {
         }
         since.elapsed() > Duration::from_millis(500)
     });
-    // A megabyte for each use, and what is free of each pipe.
+    // The bound is one mebibyte per use, plus each pipe's free allowance.
     let most = (2 << 20) + 2 * PIPES * 1_024;
-    assert!(last > 1 << 20 && last <= most, "{last} bytes on the way, of at most {most}");
+    assert!(last > 1 << 20 && last <= most, "{last} bytes in flight, of at most {most}");
 
     let frame = Bytes::from(vec![7; 16 << 10]);
     let start = Instant::now();
@@ -167,9 +167,9 @@ fn pipes_that_nobody_reads_stop_at_their_budget_and_rooms_do_not_notice() {
         assert!(start.elapsed() < Duration::from_secs(10), "{n} frames");
     }
     wait("16 MB of a room", Duration::from_secs(10), || nodes[1].received(0, 2) == 1_000);
-    eprintln!("{last} bytes stood in pipes, 16 MB of a room took {:?}", start.elapsed());
+    eprintln!("{last} bytes were stalled in pipes, 16 MB of a room took {:?}", start.elapsed());
     assert!(nodes[0].ask(1, "echo", Duration::from_secs(1)).is_ok());
-    // Whoever is gone gives back what it held.
+    // Dropped pipes release their budget.
     drop(runtime);
     nodes[1].recorder.seen.lock().unwrap().pipes.clear();
     let [near, far] = pipe(&nodes, PipeUse::Lasting);
@@ -182,7 +182,7 @@ fn a_member_that_breaks_the_rules_of_a_pipe_loses_that_pipe_and_its_link_stays()
     let nodes = two();
     let evil = Evil::new(&key(), 9);
     let (connection, _control) = evil.greet(nodes[0].addr, 9, 1);
-    wait("its link", Duration::from_secs(2), || nodes[0].linked(9, 1));
+    wait("the peer's link", Duration::from_secs(2), || nodes[0].linked(9, 1));
     let say = |bytes: &[u8]| {
         evil.run(async {
             let (mut send, recv) = connection.open_bi().await.unwrap();
@@ -193,7 +193,7 @@ fn a_member_that_breaks_the_rules_of_a_pipe_loses_that_pipe_and_its_link_stays()
     let counted = || nodes[0].mesh.stats().refused_for(RefusalReason::Question);
     let heads = [
         ("no use", frame(PIPE, b"")),
-        ("a use that there is not", frame(PIPE, &[9])),
+        ("an unknown use", frame(PIPE, &[9])),
         ("a head beyond the limit", frame(PIPE, &vec![0; MAX_HEAD + 2])),
     ];
     for (number, (what, bytes)) in (1..).zip(heads) {
@@ -204,12 +204,12 @@ fn a_member_that_breaks_the_rules_of_a_pipe_loses_that_pipe_and_its_link_stays()
 
     let piece = |len: usize| frame(PIECE, &vec![1; len]);
     let bodies = [
-        ("more than a window that nobody took", [piece(16 << 10), piece(16 << 10), piece(1)].concat()),
+        ("more than a window of unacknowledged bytes", [piece(16 << 10), piece(16 << 10), piece(1)].concat()),
         ("a piece beyond the limit", piece((16 << 10) + 1)),
         ("a length beyond any limit", raw(u32::MAX, PIECE, 1, 0, b"")),
         ("an empty piece", piece(0)),
-        ("a word that bytes were taken which nobody sent", frame(TOOK, &1_u32.to_be_bytes())),
-        ("such a word without a number", frame(TOOK, b"")),
+        ("an ack for bytes that were never sent", frame(TOOK, &1_u32.to_be_bytes())),
+        ("an ack without a number", frame(TOOK, b"")),
         ("a lane in a pipe", frame(LANE, &[0])),
         ("a pipe in a pipe", frame(PIPE, &[0])),
     ];
@@ -231,7 +231,7 @@ fn a_member_that_breaks_the_rules_of_a_pipe_loses_that_pipe_and_its_link_stays()
     }
     let (mut torn, _recv) = say(&[frame(PIPE, b"\x01"), piece(10)[..12].to_vec()].concat());
     torn.finish().unwrap();
-    assert_eq!(block(accepted(&nodes[0]).1.recv()), Err(PipeError::Malformed), "a torn piece");
+    assert_eq!(block(accepted(&nodes[0]).1.recv()), Err(PipeError::Malformed), "a truncated piece");
     assert!(connection.close_reason().is_none() && nodes[0].linked(9, 1));
     connection.close(0_u32.into(), b"");
 }

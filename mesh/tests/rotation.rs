@@ -1,11 +1,12 @@
-//! Changing the cluster key of running nodes: both keys for a while, no link lost for longer than a redial, old ones refused.
+//! Cluster key rotation on running nodes: both keys work during the transition, a link is lost for at most one redial,
+//! and the old key is refused afterwards.
 //!
-//! Invariants: real handshakes; frames flow between all pairs from the first step to the last.
+//! The tests use real handshakes, and frames flow between all pairs throughout a rotation.
 
 #![allow(
     clippy::unwrap_used,
     clippy::disallowed_methods,
-    reason = "helpers of tests fail the test; durations are what is reported"
+    reason = "test helpers panic to fail the test, and tests measure real time"
 )]
 
 mod common;
@@ -50,7 +51,7 @@ fn under_traffic(nodes: &[Node], work: impl FnOnce()) {
                         return;
                     }
                     for to in (0..nodes.len()).filter(|to| *to != from) {
-                        // A link that is away for a moment takes none; what was sent into it is lost or arrives.
+                        // Sending fails while a link is being re-established, and frames in flight may be lost.
                         let _ = node.mesh.send(NodeId(u16::try_from(to).unwrap()), 0, n.to_be_bytes().to_vec().into());
                     }
                     std::thread::sleep(Duration::from_micros(500));
@@ -62,7 +63,7 @@ fn under_traffic(nodes: &[Node], work: impl FnOnce()) {
     });
 }
 
-/// What arrived of a pair rises strictly.
+/// Asserts that the frame numbers received from each peer increase strictly.
 fn assert_in_order(nodes: &[Node]) {
     for node in nodes {
         let seen = node.recorder.seen.lock().unwrap();
@@ -87,16 +88,18 @@ fn three_nodes_change_their_key_one_after_another_under_traffic() {
     under_traffic(&nodes, || {
         flowing("traffic before");
         rotate(&nodes[0], both());
-        // A node that knows only the old key is taken in by one with both and by those with the old one.
+        // A node with only the old key is accepted by nodes with both keys and by nodes with only the old one.
         let late = Node::join(3, 1, &[nodes[0].addr]);
         wait("a node with the old key", Duration::from_secs(3), || (0..3).all(|node| late.linked(node, 1)));
-        wait("the guest in every view", Duration::from_secs(3), || nodes.iter().all(|node| node.members().len() == 4));
+        wait("the fourth node in every view", Duration::from_secs(3), || {
+            nodes.iter().all(|node| node.members().len() == 4)
+        });
         drop(late);
-        wait("the guest to be forgotten", Duration::from_secs(6), || formed(&nodes));
+        wait("the fourth node to leave every view", Duration::from_secs(6), || formed(&nodes));
         rotate(&nodes[1], both());
         rotate(&nodes[2], both());
         flowing("traffic with two keys");
-        assert_eq!(downs(), 3, "only the guest left; learning a key breaks nothing");
+        assert_eq!(downs(), 3, "only the fourth node's links closed; adding a key closes none");
 
         for (step, node) in nodes.iter().enumerate() {
             rotate(node, new_key());
@@ -124,7 +127,7 @@ fn a_link_made_with_a_dropped_key_does_not_outlive_it() {
     let nodes = [Node::join(0, 1, &[]), Node::join(1, 1, &[])];
     let third = Node::join(2, 1, &[nodes[0].addr]);
     wait("a link", Duration::from_secs(3), || third.linked(0, 1));
-    // Node 0 forgets the key at once; node 2 still has only the old one.
+    // Node 0 drops the old key immediately; node 2 still has only the old one.
     rotate(&nodes[0], new_key());
     wait("the link to end", Duration::from_secs(1), || !third.linked(0, 1) && !nodes[0].linked(2, 1));
     assert_eq!(nodes[0].mesh.send(NodeId(2), 0, Bytes::new()), Err(mesh::SendError::NoLink));

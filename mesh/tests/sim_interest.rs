@@ -1,14 +1,15 @@
-//! Interest of many rooms on many nodes in one process: what it costs, what a change of owners costs, how it heals.
+//! Simulates room subscriptions on many nodes in one process: their cost, the cost of a change of owner, and their
+//! repair after message loss.
 //!
-//! The nodes are real `Slots`; wires are queues that lose what the test wants lost. `figures` is the large one
-//! (`cargo xtask sim interest`), the others are its small promises.
+//! The nodes are real `Slots`, connected by queues with configurable loss. `measure` is the large run (`cargo xtask sim
+//! interest`); the other tests check guarantees on small clusters.
 //!
-//! Invariant: whom an owner knows to want a room is never looked up but seen: a volatile message goes to exactly those.
+//! The tests never inspect an owner's subscriber list. They publish a volatile message and observe its recipients.
 
 #![allow(
     clippy::unwrap_used,
     clippy::disallowed_methods,
-    reason = "an integration test: a failed unwrap is a failed test, and time is moved by hand from one look at the clock"
+    reason = "a failed unwrap fails the test, and virtual time starts from one reading of the clock"
 )]
 
 use std::{
@@ -25,10 +26,10 @@ use mesh::{
     wire::message::{Control, FLAG_VOLATILE},
 };
 
-/// Nodes that want each room.
+/// The number of subscribers of each room.
 const WANTED_BY: u64 = 3;
 
-/// A room, its owner and who wants it.
+/// A room, its owner and its subscribers.
 type Known = (RoomKey, u16, BTreeSet<u16>);
 
 struct World {
@@ -39,15 +40,15 @@ struct World {
     random: u64,
     sent: u64,
     bytes: u64,
-    /// Digests among them.
+    /// The number of subscription digests sent.
     digests: u64,
-    /// Bytes for each node.
+    /// The bytes sent to each node.
     received: Vec<u64>,
-    /// Of a hundred messages so many are lost.
+    /// The probability that a message is lost, in percent.
     loss_percent: u64,
-    /// Nobody hears that interest ends.
+    /// Whether all unsubscribe messages are lost.
     loses_drops: bool,
-    /// Who asked for a part of a copy, and by which name.
+    /// The requesting node and read id of each backfill request.
     requests: Vec<(u16, u64)>,
 }
 
@@ -75,7 +76,7 @@ impl World {
                 world.nodes[usize::from(one)].handle_link_up(NodeId(other), 1, now, now_ms);
             }
         }
-        // Nobody begins a slot before everybody has said what it leads.
+        // No node starts a slot before every node has announced the slots that it owns.
         (0..count).for_each(|node| world.settle(node));
         world.deliver();
         world
@@ -114,8 +115,8 @@ impl World {
         self.settle(node);
     }
 
-    /// Puts what the node says onto the wire, and carries copies of slots; every disk is empty. Answers and deliveries are not
-    /// looked at.
+    /// Queues the node's outgoing messages and serves backfill requests; every disk is empty. Replies and deliveries
+    /// are ignored.
     fn settle(&mut self, node: u16) {
         while let Some(output) = self.at(node).poll_output() {
             let (now, now_ms) = (self.now, self.now_ms);
@@ -142,7 +143,7 @@ impl World {
                 }
             }
         }
-        // Wires take everything at once.
+        // The simulated lanes are never full.
         let (now, now_ms) = (self.now, self.now_ms);
         self.at(node).look_at_lanes(|_, _| 0, now, now_ms);
         if self.at(node).has_output() {
@@ -150,7 +151,7 @@ impl World {
         }
     }
 
-    /// Delivers until nothing is on the wire.
+    /// Delivers messages until the queue is empty.
     fn deliver(&mut self) {
         while let Some((from, to, frame)) = self.wire.pop_front() {
             let (now, now_ms) = (self.now, self.now_ms);
@@ -177,7 +178,7 @@ impl World {
         }
     }
 
-    /// Whom the owner of the room knows to want it.
+    /// The subscribers of `room` according to its owner.
     fn wanted_by(&mut self, owner: u16, room: &RoomKey) -> BTreeSet<u16> {
         let (now, now_ms) = (self.now, self.now_ms);
         let publish = Publish {
@@ -193,7 +194,7 @@ impl World {
         outputs.filter_map(|output| if let Output::Toss { to, .. } = output { Some(to.0) } else { None }).collect()
     }
 
-    /// Messages and bytes since the last call, and the most bytes that were for one node.
+    /// The messages and bytes sent since the last call, and the most bytes sent to one node.
     fn count(&mut self) -> (u64, u64, u64) {
         let counted = (self.sent, self.bytes, self.received.iter().copied().max().unwrap_or(0));
         (self.sent, self.bytes) = (0, 0);
@@ -224,7 +225,7 @@ fn all(count: u16) -> Vec<u16> {
     (0..count).collect()
 }
 
-/// Some rooms on some nodes: who owns and who wants each.
+/// A cluster of `count` nodes with `rooms` rooms, and the owner and subscribers of each room.
 fn populated(count: u16, rooms: u32) -> (World, Vec<Known>) {
     let mut world = World::new(count);
     let nodes: Vec<NodeId> = all(count).into_iter().map(NodeId).collect();
@@ -259,7 +260,7 @@ fn assert_known<'a>(world: &mut World, known: impl IntoIterator<Item = &'a Known
 fn interest_that_the_owner_lost_is_noticed_and_said_again() {
     let (mut world, known) = populated(5, 200);
     assert_known(&mut world, &known);
-    // The owner is made to believe that somebody left who did not.
+    // Forge an unsubscribe, so that the owner loses a subscriber.
     for (room, owner, wants) in known.iter().step_by(20) {
         let who = *wants.first().unwrap();
         let (now, now_ms) = (world.now, world.now_ms);
@@ -278,12 +279,13 @@ fn interest_that_is_left_over_at_the_owner_ends() {
         let (node, now) = (*wants.first().unwrap(), world.now);
         world.at(node).handle_leave(room, 0, now);
     }
-    // The drops that follow the linger are lost. A digest comes once in 16 s: some follow at once, and heal at once.
+    // The unsubscribes sent after the linger time are lost. Digests are sent every 16 s, so a few rooms are repaired
+    // immediately.
     world.loses_drops = true;
     world.pass(Limits::default().linger + Duration::from_millis(500));
     world.loses_drops = false;
     let left = known.iter().filter(|(room, owner, wants)| &world.wanted_by(*owner, room) == wants).count();
-    assert!(left > known.len() / 2, "nothing is left over in {} of {} rooms", known.len() - left, known.len());
+    assert!(left > known.len() / 2, "no stale subscription remains in {} of {} rooms", known.len() - left, known.len());
     world.pass(Duration::from_secs(20));
     for (_, _, wants) in &mut known {
         wants.pop_first();
@@ -325,11 +327,11 @@ fn a_quiet_cluster_says_one_digest_per_slot_and_sweep_and_little_else() {
         known.iter().flat_map(|(room, _, wants)| wants.iter().map(|node| (*node, room.slot()))).collect();
     let (_, bytes, _) = world.count();
     assert_eq!(world.digests, slots.len() as u64);
-    // Nodes say that they live, and replicas now and then where they stand.
+    // The remaining traffic is heartbeats and occasional replica acks.
     assert!(bytes < world.digests * 200, "{bytes} bytes with {} digests", world.digests);
 }
 
-/// Whether this is a digest of interest.
+/// Whether the frame is a subscription digest.
 fn is_digest(frame: &Bytes) -> bool {
     let digest = Control::InterestDigest(0, 0, 0).encode();
     frame[..2] == digest[..2]
@@ -346,7 +348,7 @@ fn argument<T: std::str::FromStr>(name: &str, usual: T) -> T {
     std::env::var(name).ok().and_then(|value| value.parse().ok()).unwrap_or(usual)
 }
 
-/// Processor time of this thread in seconds, which others on the machine do not stretch.
+/// CPU time of this thread in seconds, which excludes other load on the machine.
 fn processor() -> f64 {
     let stat = std::fs::read_to_string("/proc/thread-self/schedstat").unwrap();
     stat.split_whitespace().next().unwrap().parse::<f64>().unwrap() / 1e9
@@ -358,7 +360,7 @@ fn timed<T>(work: impl FnOnce() -> T) -> (T, f64) {
     (done, processor() - begin)
 }
 
-/// Owners alone: everybody's interest, fed to them from the wire.
+/// Measures only the owners' cost, by feeding them the subscribe messages directly.
 fn owners_alone(count: u16, rooms: u32) {
     let mut world = World::new(count);
     let table = Table::build(&all(count).into_iter().map(NodeId).collect::<Vec<_>>());
@@ -377,33 +379,33 @@ fn owners_alone(count: u16, rooms: u32) {
         }
     });
     let grown = resident() - before;
-    println!("owners: {} MiB for {rooms} rooms wanted by {WANTED_BY} nodes each", grown >> 20);
+    println!("owners: {} MiB for {rooms} rooms with {WANTED_BY} subscribers each", grown >> 20);
     println!("  {} bytes a room, {} KiB a node", grown / u64::from(rooms), grown / u64::from(count) / 1024);
-    println!("  {:.2} µs for one interest to be taken in and acknowledged", took * 1e6 / f64::from(rooms) / 3.0);
+    println!("  {:.2} µs to process and acknowledge one subscription", took * 1e6 / f64::from(rooms) / 3.0);
 }
 
 #[test]
 #[ignore = "run by cargo xtask sim interest"]
 fn figures() {
     let (count, rooms) = (argument("SIM_NODES", 100_u16), argument("SIM_ROOMS", 1_000_000_u32));
-    println!("{count} nodes, {rooms} rooms, each wanted by {WANTED_BY} nodes that do not own it");
+    println!("{count} nodes, {rooms} rooms, each with {WANTED_BY} subscribers other than its owner");
     owners_alone(count, rooms);
     let before = resident();
     let ((mut world, known), took) = timed(|| populated(count, rooms));
     let grown = resident() - before;
     let (sent, bytes, _) = world.count();
-    println!("everything: {} MiB, {} bytes per room and node that wants it", grown >> 20, grown / u64::from(rooms) / 3);
+    println!("total: {} MiB, {} bytes per room and subscriber", grown >> 20, grown / u64::from(rooms) / 3);
     println!("announced: {sent} messages, {} bytes each; {took:.1} s of one core in all", bytes / sent);
     quiet(&mut world, count);
     healing(&mut world, &known, rooms);
     let left: Vec<u16> = (1..count).collect();
     owner_gone(&mut world, &left);
     world.pass(Duration::from_secs(20));
-    // A replica takes over after a second. Where the ring wants another owner, slots are moved a few at a time: whoever has one now
-    // knows who wants its rooms.
+    // A replica takes over after a second, and slots then move to their ring owners a few at a time. The current owner
+    // must know the subscribers throughout.
     for (room, _, wants) in known.iter().step_by(97) {
         let leads = |node: &u16| world.nodes[usize::from(*node)].seats(room.slot()).leads();
-        let owner = left.iter().copied().find(leads).unwrap_or_else(|| panic!("nobody has {room:?}"));
+        let owner = left.iter().copied().find(leads).unwrap_or_else(|| panic!("no node owns {room:?}"));
         let expected: BTreeSet<u16> = wants.iter().copied().filter(|node| ![0, owner].contains(node)).collect();
         assert_eq!(world.wanted_by(owner, room), expected, "{room:?} at {owner}");
     }
@@ -430,10 +432,13 @@ fn healing(world: &mut World, known: &[Known], rooms: u32) {
     world.pass(Duration::from_secs(18));
     let (sent, bytes, _) = world.count();
     assert_known(world, known.iter().skip(1).step_by(100));
-    println!("{} rooms lost a node at their owner: healed in 18 s by {sent} messages, {bytes} bytes", rooms / 100);
+    println!(
+        "{} rooms lost a subscriber at their owner: repaired in 18 s by {sent} messages, {bytes} bytes",
+        rooms / 100
+    );
 }
 
-/// Node 0 is gone: what it owned is announced to its heirs.
+/// Node 0 fails, and the subscribers of its rooms resubscribe at the successors.
 fn owner_gone(world: &mut World, left: &[u16]) {
     let ((), took) = timed(|| {
         for node in left {
@@ -452,7 +457,7 @@ fn owner_gone(world: &mut World, left: &[u16]) {
     );
 }
 
-/// Node 0 is back as a new process.
+/// Node 0 rejoins as a new incarnation.
 fn newcomer(world: &mut World, count: u16, left: &[u16]) {
     world.count();
     let ((), took) = timed(|| {

@@ -1,11 +1,11 @@
-//! Three real meshes on loopback: forming, carrying, losing a node and taking it back, refusing strangers.
+//! Three real meshes on loopback: cluster formation, frame delivery, node failure and rejoin, and authentication.
 //!
-//! Invariants: real sockets, real certificates, default timings.
+//! The tests use real sockets, real certificates and default timings.
 
 #![allow(
     clippy::unwrap_used,
     clippy::disallowed_methods,
-    reason = "helpers of tests fail the test; durations are what is reported"
+    reason = "test helpers panic to fail the test, and tests measure real time"
 )]
 
 mod common;
@@ -21,14 +21,14 @@ use mesh::{ClusterKey, Config, LANES, MemberState, NodeId, RefusalReason, Reques
 
 const FRAMES: u32 = 10_000;
 
-/// Frame `n` of a lane: its number, then filling so that sizes differ.
+/// Frame `n` of a lane: its number, then padding of varying size.
 fn frame(n: u32) -> Bytes {
     let mut frame = n.to_be_bytes().to_vec();
     frame.resize(4 + usize::try_from(n % 300).unwrap(), 0xa5);
     frame.into()
 }
 
-/// Sends until the lane takes it.
+/// Sends a frame, retrying while the lane is full.
 fn send(node: &Node, to: u16, lane: u8, frame: &Bytes) {
     wait("room in a lane", Duration::from_secs(10), || match node.mesh.send(NodeId(to), lane, frame.clone()) {
         Ok(()) => true,
@@ -48,7 +48,7 @@ fn three_nodes_find_each_other_within_three_seconds() {
             ["gw-0", "gw-1", "gw-2"]
         );
         assert!(*view.table == *nodes[0].mesh.view().table);
-        assert_eq!(node.recorder.seen.lock().unwrap().views[0].len(), 1, "the first view is ourselves alone");
+        assert_eq!(node.recorder.seen.lock().unwrap().views[0].len(), 1, "the first view contains only the local node");
     }
 }
 
@@ -124,10 +124,10 @@ fn a_node_that_leaves_is_gone_from_every_view_within_a_second() {
     wait("links to end", Duration::from_secs(1), || [0, 2].iter().all(|node: &usize| !nodes[*node].linked(1, 1)));
     assert_eq!(nodes[1].mesh.send(NodeId(0), 0, Bytes::new()), Err(SendError::NoLink));
     let gone = |node: &Node| node.mesh.view().outside.iter().any(|member| member.state == MemberState::Down);
-    wait("the others to know", Duration::from_secs(1), || gone(&nodes[0]) && gone(&nodes[2]));
+    wait("the other nodes to see the leave", Duration::from_secs(1), || gone(&nodes[0]) && gone(&nodes[2]));
 }
 
-/// Blocks the mesh thread of `node` at its next readiness question, which a frame makes it ask.
+/// Blocks the mesh thread of `node` in its next call of `Handler::ready`, triggered by a frame from `by`.
 fn freeze(node: &Node, by: &Node) {
     node.recorder.frozen.store(true, std::sync::atomic::Ordering::SeqCst);
     send(by, 2, 0, &frame(0));
@@ -151,7 +151,7 @@ fn a_restart_before_anyone_noticed_replaces_the_link_down_then_up() {
             node.members() == [0, 1, 2] && node.mesh.view().members.iter().any(|member| member.generation == 7)
         })
     });
-    // The old one wakes, and learns of its end from a closed link or from gossip, whichever comes first.
+    // The old process resumes, and learns that it was replaced from a closed link or from gossip.
     old.recorder.frozen.store(false, std::sync::atomic::Ordering::SeqCst);
     let end = old.ended(Duration::from_secs(10)).unwrap_err();
     let RunError::Superseded { node: NodeId(2), reason } = &end else { panic!("{end}") };
@@ -164,16 +164,16 @@ fn a_restart_before_anyone_noticed_replaces_the_link_down_then_up() {
 fn a_node_that_is_started_a_second_time_while_it_runs_steps_back_and_disturbs_nobody() {
     let (nodes, _) = three();
     let before: Vec<_> = nodes.iter().map(Node::links).collect();
-    // Again and again, as something that restarts whatever ends would.
+    // Start the duplicate repeatedly, as a supervisor would.
     for generation in 7..10 {
         let mut twin = Node::join(2, generation, &[nodes[0].addr, nodes[1].addr]);
         let end = twin.ended(Duration::from_secs(3)).unwrap_err();
         let RunError::Twin { node: NodeId(2), reason } = &end else { panic!("{end}") };
         assert!(reason.contains(&nodes[2].addr.to_string()) && reason.contains(&twin.addr.to_string()), "{reason}");
-        assert!(twin.links().is_empty(), "it was never taken in");
+        assert!(twin.links().is_empty(), "the duplicate never got a link");
         eprintln!("{end}");
     }
-    // It goes as soon as one of the two that it dials has told it.
+    // The duplicate stops at the first refusal from either seed.
     let refused = |node: &Node| node.mesh.stats().refused_for(RefusalReason::Twin);
     assert!(nodes[..2].iter().map(refused).sum::<u64>() >= 3);
     assert_eq!(nodes.iter().map(Node::links).collect::<Vec<_>>(), before);
@@ -187,7 +187,7 @@ fn two_processes_of_a_node_that_meet_each_other_end_with_the_earlier_one() {
     let end = twin.ended(Duration::from_secs(3)).unwrap_err();
     assert!(matches!(end, RunError::Twin { .. }), "{end}");
     let third = Node::join(0, 1, &[first.addr]);
-    wait("the first to go on", Duration::from_secs(3), || third.linked(2, 1) && first.linked(0, 1));
+    wait("the first process to keep running", Duration::from_secs(3), || third.linked(2, 1) && first.linked(0, 1));
 }
 
 #[test]
@@ -229,7 +229,7 @@ fn a_request_ends_when_its_link_does() {
     let (mut nodes, _) = three();
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
     let asked = nodes[0].mesh.request(NodeId(2), Bytes::from_static(b"keep"), Duration::from_secs(60));
-    wait("the question to arrive", Duration::from_secs(2), || nodes[2].recorder.seen.lock().unwrap().kept.len() == 1);
+    wait("the request to arrive", Duration::from_secs(2), || nodes[2].recorder.seen.lock().unwrap().kept.len() == 1);
     drop(std::mem::replace(&mut nodes[2], Node::join(9, 1, &[])));
     assert_eq!(runtime.block_on(asked), Err(RequestError::LinkLost));
 }
@@ -248,7 +248,7 @@ fn a_frozen_node_is_declared_down_and_taken_back_when_it_thaws() {
     let took = wait("views of three and links", Duration::from_secs(15), || {
         nodes.iter().all(|node| node.members() == [0, 1, 2] && node.mesh.links().iter().all(is_up))
     });
-    eprintln!("taken back after {took:?}");
+    eprintln!("rejoined after {took:?}");
     assert!(nodes.iter().all(|node| node.mesh.view().members.iter().all(|member| member.generation == 1)));
 }
 
@@ -259,7 +259,7 @@ fn a_slow_receiver_makes_the_sender_full_and_loses_nothing() {
     held.store(u8::MAX, std::sync::atomic::Ordering::SeqCst);
     let chunk = |n: u32| Bytes::from([&n.to_be_bytes()[..], &[0; 16 << 10]].concat());
     let mut sent = 0;
-    // Everything between the two: our lane, QUIC's buffer, the windows, and what was read before it was held.
+    // The bound covers the lane, QUIC's send buffer, the windows, and data read before the lane was held.
     let most = (mesh::LANE_HARD_BYTES + (8 << 20)) / (16 << 10);
     wait("the sender to be full for a second", Duration::from_secs(20), || {
         while nodes[0].mesh.send(NodeId(1), 2, chunk(sent)).is_ok() {
@@ -273,7 +273,7 @@ fn a_slow_receiver_makes_the_sender_full_and_loses_nothing() {
     });
     assert!(nodes[0].mesh.stats().frames_refused > 0);
     assert!(nodes[0].mesh.links().iter().all(|link| link.lanes[2].queued_bytes <= mesh::LANE_HARD_BYTES));
-    // Other lanes and other peers go on.
+    // Other peers are not affected.
     send(&nodes[0], 2, 2, &frame(0));
     wait("a frame to the third", Duration::from_secs(1), || nodes[2].received(0, 2) == 1);
     held.store(0, std::sync::atomic::Ordering::SeqCst);
@@ -303,9 +303,9 @@ fn a_receiver_that_holds_every_lane_still_answers_questions_and_stays_a_member()
     assert!(nodes.iter().all(|node| node.members() == [0, 1, 2]));
 }
 
-/// Every node has had exactly one link to every other, and has it still.
+/// Asserts that every node has had exactly one link to every other, and that it is still up.
 fn assert_one_unbroken_link_per_pair(nodes: &[Node]) {
-    // Whatever surplus connections there were have time to make trouble.
+    // Give any surplus connections time to disturb the links.
     std::thread::sleep(Duration::from_millis(500));
     for node in nodes {
         let links = node.links();
@@ -327,7 +327,7 @@ fn nodes_that_all_dial_each_other_at_once_end_with_one_link_per_pair() {
     });
     assert_one_unbroken_link_per_pair(&nodes);
     let dials: u64 = nodes.iter().map(|node| node.mesh.stats().dials).sum();
-    assert!(dials > 10, "{dials} dials for 10 pairs leave nothing to decide");
+    assert!(dials > 10, "{dials} dials for 10 pairs caused no duplicate connection");
 }
 
 #[test]
@@ -366,5 +366,7 @@ fn a_lane_or_node_that_does_not_exist_has_no_link() {
     assert_eq!(nodes[0].mesh.send(NodeId(9), 0, Bytes::new()), Err(SendError::NoLink));
     let batch = vec![(NodeId(1), 0, frame(0)), (NodeId(9), 0, frame(1)), (NodeId(2), 3, frame(2))];
     assert_eq!(nodes[0].mesh.send_batch(batch).unwrap_err().failures, [(1, SendError::NoLink)]);
-    wait("the others of the batch", Duration::from_secs(2), || nodes[1].received(0, 0) + nodes[2].received(0, 3) == 2);
+    wait("the other frames of the batch", Duration::from_secs(2), || {
+        nodes[1].received(0, 0) + nodes[2].received(0, 3) == 2
+    });
 }

@@ -1,12 +1,12 @@
-//! Figures of two real meshes on loopback: frames per second, packets per frame, and round trips.
+//! Measures two real meshes on loopback: frames per second, packets per frame, and round-trip times.
 //!
-//! Invariants: ignored by default, because they are worth something only alone and in release:
+//! The tests are ignored by default, because their results are meaningful only in a release build on an idle machine:
 //! `cargo test --release -p mesh --test throughput -- --ignored --nocapture`.
 
 #![allow(
     clippy::unwrap_used,
     clippy::disallowed_methods,
-    reason = "helpers of tests fail the test; durations are what is reported"
+    reason = "test helpers panic to fail the test, and tests measure real time"
 )]
 
 mod common;
@@ -55,6 +55,6 @@ fn round_trips_of_questions() {
         })
         .collect();
     took.sort_unstable();
-    eprintln!("question and answer: p50 {:?}, p99 {:?}", took[took.len() / 2], took[took.len() * 99 / 100]);
+    eprintln!("request and reply: p50 {:?}, p99 {:?}", took[took.len() / 2], took[took.len() * 99 / 100]);
     assert!(took[took.len() / 2] < Duration::from_millis(5));
 }

@@ -1,6 +1,7 @@
-//! What fails: a node dies, or goes on without two votes.
+//! Failure steps of the term model: a node crashes, or starts a new lineage without a quorum.
 //!
-//! Invariants: a crash forgets all that the node knew and nothing that it said; who goes on alone begins a lineage.
+//! A crash erases the node's memory but not the messages that it already sent. A node that continues without a quorum
+//! always starts a new lineage (the slot's epoch).
 
 use crate::{
     ring,
@@ -9,7 +10,7 @@ use crate::{
 };
 
 impl Rules {
-    /// A node dies and starts again with nothing; or it goes on alone, under a new lineage.
+    /// Adds the steps in which `node` restarts with empty memory or starts a new lineage alone.
     pub(crate) fn fail(&self, state: &State, node: u8, steps: &mut Steps) {
         if state.crashes < self.bounds.crashes {
             let mut next = *state;
@@ -28,7 +29,7 @@ impl Rules {
         }
     }
 
-    /// Goes on alone, in a term of that number: nobody is asked and nothing is proved.
+    /// Starts a new lineage in term `number`, with `node` as its only member and without a vote.
     fn fork(&self, state: &State, node: u8, number: u8, steps: &mut Steps) {
         let mut next = *state;
         next.forks += 1;

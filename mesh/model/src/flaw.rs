@@ -1,48 +1,50 @@
-//! Mistakes that are easily made: the search has to find each, or it proves nothing.
+//! Bugs injected into the term model. The search must find each one, which shows that the invariants detect real
+//! errors.
 //!
-//! Invariant: a flaw changes one rule and nothing else.
+//! Each bug changes exactly one rule.
 
-/// One mistake in the rules.
+/// A bug injected into one rule.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Flaw {
-    /// The owner shows a frame before its replica holds it.
+    /// The owner commits a frame before its replica holds it.
     ReleasedBeforeAck,
-    /// An ack under the old triple counts under the new one.
+    /// An ack from the previous replica set counts in the new term.
     OldAckCounts,
-    /// A member votes for everybody who asks.
+    /// A member votes for more than one proposal in a term.
     VotesTwice,
-    /// A restarted node takes the seat that it had.
+    /// A restarted node resumes the role of its previous incarnation.
     RestartedVotes,
-    /// The replica takes over without the witness.
+    /// The replica takes over without the witness's vote.
     TakeoverAlone,
-    /// The replica takes over before it has the whole log.
+    /// The replica takes over before it is in sync.
     SyncingTakesOver,
-    /// A syncing replica that has met its owner lets the witness take over.
+    /// A backfilling replica that has already received its owner's first message proposes the witness as the next
+    /// owner.
     MetLetsTakeOver,
-    /// A replica that let the witness take over hears its owner all the same.
+    /// A replica that proposed the witness as the next owner keeps accepting frames from the old owner.
     LetGoesOn,
-    /// A replica that has left a term still acks the owner it left.
+    /// A replica that has left a term still acks that term's owner.
     FencedIsAcked,
-    /// An owner that has handed over stamps and shows on.
+    /// An owner that has handed over keeps appending and committing frames.
     SealedGoesOn,
-    /// A new owner shows what it inherited before its replica has met it.
+    /// A new owner commits inherited frames before its replica has acknowledged the new term.
     ShownBeforeMet,
-    /// What may have been shown before counts as held by the replica.
+    /// Frames that an earlier owner may have committed are assumed to be on the replica.
     ShownUncopied,
-    /// A new owner begins with the log it happens to have.
+    /// A new owner starts with its local log even if that log is not in sync.
     NewOwnerWithoutLog,
-    /// What an owner hands over as shown leaves out what it had inherited as shown.
+    /// The commit position sent in a handover omits the frames that the old owner inherited as committed.
     InheritanceForgotten,
-    /// A replica that missed a term counts as whole in the next one.
+    /// A replica that skipped a term counts as in sync in the next one.
     SkippedCountsAsWhole,
-    /// A replica whose log has a hole drops what it holds behind it when the term changes.
+    /// On a term change, a replica whose log has a missing range drops the frames after that range.
     TailDropped,
-    /// At the heal, the losing side goes over without handing in its frames.
+    /// After a partition, the losing side joins the other lineage without merging its frames.
     HealForgets,
 }
 
 impl Flaw {
-    /// All of them.
+    /// Every injected bug.
     pub(crate) const ALL: [Flaw; 17] = [
         Flaw::ReleasedBeforeAck,
         Flaw::OldAckCounts,
@@ -63,7 +65,7 @@ impl Flaw {
         Flaw::HealForgets,
     ];
 
-    /// Whether it listens to what the rules let nobody listen to any more.
+    /// Whether the bug makes nodes act on obsolete messages, which the correct rules ignore.
     pub(crate) fn heeds_the_past(self) -> bool {
         match self {
             Flaw::OldAckCounts | Flaw::VotesTwice | Flaw::RestartedVotes | Flaw::FencedIsAcked => true,

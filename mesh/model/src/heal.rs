@@ -1,12 +1,14 @@
-//! The heal of one slot: several lineages, written on both sides of a cut, become one again (`docs/explanation/replication.md`).
+//! Model of the merge after a partition: the lineages (epochs) of one slot, written on both sides, become one again.
 //!
-//! This is a search of its own beside that of the terms (`crate::rules`), because it asks for something else: what people were
-//! shown. It takes for granted what the other proves, so a lineage is a number here, and votes and numbers of terms are no part
-//! of it. So both stay small enough to be searched to their ends.
+//! This search is separate from the term model because it checks a different property: which messages clients receive.
+//! It assumes what the term model verifies, so a lineage is only a number here, and votes and term numbers are omitted.
+//! The split keeps both state spaces small enough to search exhaustively.
 //!
-//! Not in it: which of two owners gives way (either may, so what holds does not depend on it); what somebody knows by the places of
-//! frames and not by the names of publishes; a second cut. Whoever leaves an owner during a merge, and by a second cut becomes an
-//! owner himself, may be given a message again.
+//! Not modelled:
+//! - which of two owners yields (either may, so the invariants do not depend on the choice);
+//! - deduplication by frame position instead of by publish id;
+//! - a second partition. A node that leaves an owner during a merge and becomes an owner through a second partition may
+//!   deliver a message twice.
 
 mod failing;
 mod flaw;
@@ -19,7 +21,7 @@ mod words;
 pub(crate) use flaw::Flaw;
 pub(crate) use rules::{Bounds, Heal};
 
-/// The bounds that are searched, each to its end if the budget allows.
+/// The bounds of each search. A search is exhaustive if the budget allows.
 pub(crate) const SEARCHES: [Bounds; 6] = [
     Bounds { nodes: 3, messages: 1, lineages: 3, crashes: 1 },
     Bounds { nodes: 3, messages: 2, lineages: 2, crashes: 1 },
@@ -29,5 +31,5 @@ pub(crate) const SEARCHES: [Bounds; 6] = [
     Bounds { nodes: 4, messages: 2, lineages: 2, crashes: 1 },
 ];
 
-/// Where the flaws are looked for.
+/// The bounds within which the injected bugs are searched for.
 pub(crate) const FLAWED: Bounds = Bounds { nodes: 4, messages: 1, lineages: 3, crashes: 1 };

@@ -1,7 +1,7 @@
-//! The rules of one slot (`docs/explanation/replication.md`), searched exhaustively: `cargo xtask model`.
+//! Model checker for the replication protocol of one slot: `cargo xtask model`.
 //!
-//! Invariant: the exit code is 0 only if every promise held in every state that was seen, every goal was reached and every
-//! planted mistake was found.
+//! The exit code is 0 only if every invariant held in every visited state, every goal was reached and every injected
+//! bug was found.
 
 mod clock;
 mod failing;
@@ -19,17 +19,17 @@ use std::process::ExitCode;
 
 use clap::Parser;
 
-/// Searches everything that can happen to one slot.
+/// Exhaustively checks the replication protocol of one slot.
 #[derive(Parser)]
 #[command(name = "model")]
 struct Options {
-    /// Seconds that each search may take.
+    /// Time limit of each search, in seconds.
     #[arg(long, default_value_t = 120)]
     seconds: u64,
-    /// Millions of states that each search may hold; ten million take about 3 GB.
+    /// State limit of each search, in millions; ten million states need about 3 GB.
     #[arg(long, default_value_t = 20)]
     millions: usize,
-    /// Leave out the terms: only the heal.
+    /// Check only the merge after a partition and skip the term model.
     #[arg(long)]
     heal: bool,
 }

@@ -1,6 +1,7 @@
-//! What must hold in every state, and what must be reachable at all.
+//! Safety invariants and reachability goals of the term model.
 //!
-//! Invariant: promises are judged from what was shown (a term's log up to `released`), for ever: a term's facts stay.
+//! Invariants are checked against the committed prefix of every term's log. A term stays in the state after it ends, so
+//! its commits constrain all later states.
 
 use crate::{
     rules::{Action, Rules, Steps},
@@ -49,22 +50,22 @@ impl World for Rules {
     }
 }
 
-/// A promise that a state breaks.
+/// A violated invariant.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Broken {
-    /// Two frames were shown at one (lineage, n).
+    /// Two different frames were committed at the same lineage and offset.
     TwoFrames,
-    /// A frame that was shown is not in the log of a later owner of its lineage.
+    /// A committed frame is missing from the log of a later owner in the same lineage.
     NotInherited,
-    /// Two terms follow one: two branches that both call themselves whole.
+    /// Two terms were elected as successors of the same term (split brain).
     TwoBranches,
-    /// A frame was shown for the first time while the replica lacked it.
+    /// A frame was first committed while the replica did not hold it.
     Uncopied,
-    /// A frame that two nodes held when it was shown is held by none.
+    /// A frame that two nodes held when it was committed is no longer on any node.
     Lost,
 }
 
-/// The first promise that `state` breaks.
+/// The first invariant that `state` violates.
 fn broken(state: &State) -> Option<Broken> {
     let count = state.count();
     for one in 0..count {
@@ -91,7 +92,7 @@ fn broken(state: &State) -> Option<Broken> {
     (0..count).any(|term| is_lost(state, term)).then_some(Broken::Lost)
 }
 
-/// Whether the replica, while it is one, lacks what this term showed and none before it.
+/// Whether the term's current replica lacks a frame that was first committed in this term.
 fn is_uncopied(state: &State, index: u8) -> bool {
     let term = state.term(index);
     let replica =
@@ -105,7 +106,7 @@ fn is_uncopied(state: &State, index: u8) -> bool {
     })
 }
 
-/// Whether a frame that was shown under this term, by an owner with a replica, is nowhere any more.
+/// Whether a frame that was appended and committed in this term, with a replica, is no longer on any node.
 fn is_lost(state: &State, index: u8) -> bool {
     let term = state.term(index);
     let shown = term.log.frames().iter().take(usize::from(term.released)).filter(|frame| frame.stamped == index);
@@ -113,33 +114,33 @@ fn is_lost(state: &State, index: u8) -> bool {
     term.triple[REPLICA].is_some() && shown.into_iter().any(|frame| !held(frame.message))
 }
 
-/// Something that has to be possible.
+/// A situation that the search must reach, to show that the model is not vacuous.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Goal {
-    /// A replica took over and showed a frame of its own.
+    /// A replica took over and committed a new frame.
     Takeover,
-    /// A takeover after the owner died.
+    /// A replica took over after the owner crashed.
     TakeoverAfterCrash,
-    /// A new replica never met the owner, and the one before it took over.
+    /// A new replica received nothing from its owner, and the previous replica took over.
     LetTakeOver,
-    /// An owner handed over to another node, which showed a frame.
+    /// An owner handed over to another node, which committed a frame.
     Handoff,
-    /// The node that was handed a slot died before it began, and the lineage went on.
+    /// The target of a handover crashed before it started, and the lineage continued.
     HandoffSurvived,
-    /// The witness became the replica and has the whole log.
+    /// The witness became the replica and is in sync.
     ReplicaChange,
-    /// Another witness.
+    /// The witness was replaced.
     WitnessChange,
-    /// A restarted node is the replica again and has the whole log.
+    /// A restarted node is the replica again and is in sync.
     Return,
-    /// A new lineage showed a frame.
+    /// A new lineage committed a frame.
     NewLineage,
-    /// Who held frames of another lineage went over to the one that has them all.
+    /// A node with frames of another lineage joined the lineage that contains all of their messages.
     Heal,
 }
 
 impl Goal {
-    /// All of them.
+    /// Every goal.
     pub(crate) const ALL: [Goal; 10] = [
         Goal::Takeover,
         Goal::TakeoverAfterCrash,
@@ -153,7 +154,7 @@ impl Goal {
         Goal::Heal,
     ];
 
-    /// Whether this step reached it.
+    /// Whether `action`, which led to `state`, reached this goal.
     fn reached(self, action: Action, state: &State) -> bool {
         let any = |of: &dyn Fn(&Term, Option<&Term>) -> bool| {
             state.terms().iter().filter(|term| term.active).any(|term| of(term, parent(state, term)))
@@ -212,12 +213,12 @@ fn took_over(term: &Term, old: &Term) -> bool {
     !term.sealed && old.triple[REPLICA].is_some() && term.triple[OWNER] == old.triple[REPLICA]
 }
 
-/// Whether the member of that seat has died since.
+/// Whether the member with that role in `term` has crashed since.
 fn is_dead(state: &State, term: &Term, seat: usize) -> bool {
     term.triple[seat].is_some_and(|member| state.node(member.node).generation > member.generation)
 }
 
-/// Whether the replica, as such, has all and has something.
+/// Whether the replica `node` is in sync in its current term and holds at least one frame.
 fn is_whole(state: &State, node: u8) -> bool {
     let node = state.node(node);
     node.complete && node.held.of == node.at && node.held.len > 0

@@ -1,7 +1,8 @@
-//! The searches that are made, and what is said about them.
+//! Runs the searches and prints their results.
 //!
-//! Invariants: a search that time or memory cut short is reported as such and fails nothing by that; a broken promise, a goal
-//! that no search reached and a flaw that was not found each fail the whole run, with the steps that lead there.
+//! A search that exceeds its time or memory budget is reported as incomplete but does not fail the run. A violated
+//! invariant (printed with its trace), a goal that no search reached, or an injected bug that was not found fails the
+//! run.
 
 use std::{fmt::Debug, time::Duration};
 
@@ -12,7 +13,7 @@ use crate::{
     search::{Budget, Found, Trace, World, search},
 };
 
-/// The bounds that are searched, each to its end if the budget allows. What one leaves out another has.
+/// The bounds of each search. A search is exhaustive if the budget allows; the bounds complement each other.
 pub(crate) const SEARCHES: [Bounds; 6] = [
     Bounds { nodes: 2, messages: 2, terms: 4, crashes: 1, forks: 1, changes: Changes::All },
     Bounds { nodes: 3, messages: 3, terms: 2, crashes: 1, forks: 1, changes: Changes::All },
@@ -22,7 +23,7 @@ pub(crate) const SEARCHES: [Bounds; 6] = [
     Bounds { nodes: 3, messages: 2, terms: 4, crashes: 1, forks: 0, changes: Changes::Failover },
 ];
 
-/// Where each flaw is looked for.
+/// The bounds within which an injected bug is searched for.
 pub(crate) fn bounds_of(flaw: Flaw) -> Bounds {
     let usual = Bounds { nodes: 3, messages: 2, terms: 4, crashes: 1, forks: 0, changes: Changes::All };
     match flaw {
@@ -46,32 +47,33 @@ pub(crate) fn bounds_of(flaw: Flaw) -> Bounds {
     }
 }
 
-/// Searches everything, or only the heal, and says so; true when all is as it should be.
+/// Checks both models, or only the merge model, and prints the results. Returns `true` if all checks pass.
 pub(crate) fn run(budget: Budget, only_heal: bool) -> bool {
     let good = (only_heal || run_terms(budget)) & run_heal(budget);
-    let end = if good { "all promises held, all goals reached, all mistakes found" } else { "FAILED, see above" };
+    let end =
+        if good { "all invariants held, all goals reached, all injected bugs found" } else { "FAILED, see above" };
     println!("\nmodel: {end}");
     good
 }
 
 fn run_terms(budget: Budget) -> bool {
-    println!("THE TERMS\n");
+    println!("TERM MODEL\n");
     let rules = SEARCHES.map(|bounds| Rules { bounds, flaw: None });
     judge(&rules, &Flaw::ALL.map(|flaw| (flaw, Rules { bounds: bounds_of(flaw), flaw: Some(flaw) })), budget)
 }
 
 fn run_heal(budget: Budget) -> bool {
-    println!("\nTHE HEAL\n");
+    println!("\nMERGE MODEL\n");
     let rules = heal::SEARCHES.map(|bounds| Heal { bounds, flaw: None });
     let flawed = |flaw| (flaw, Heal { bounds: heal::FLAWED, flaw: Some(flaw) });
     judge(&rules, &heal::Flaw::ALL.map(flawed), budget)
 }
 
-/// Searches the rules within several bounds, and the rules with one mistake at a time.
+/// Searches the correct rules within each set of bounds, then the rules with one injected bug at a time.
 fn judge<W: World>(rules: &[W], flawed: &[(impl Debug, W)], budget: Budget) -> bool {
     let mut goals = vec![None; W::GOALS.len()];
     let mut good = true;
-    println!("The rules:");
+    println!("Correct rules:");
     for world in rules {
         let found = search(world, budget);
         println!("  {}\n    {}", world.title(), figures(&found));
@@ -80,15 +82,15 @@ fn judge<W: World>(rules: &[W], flawed: &[(impl Debug, W)], budget: Budget) -> b
         }
         if let Some((broken, trace)) = &found.broken {
             good = false;
-            println!("    BROKEN: {}\n{}", W::sentence(*broken), steps::<W>(trace));
+            println!("    VIOLATED: {}\n{}", W::sentence(*broken), steps::<W>(trace));
         }
     }
-    println!("\nReached, in how many steps at least:");
+    println!("\nGoals, with the length of the shortest trace:");
     for (goal, reached) in W::GOALS.iter().zip(goals) {
         good &= reached.is_some();
         println!("  {goal:?}: {}", reached.map_or_else(|| "NEVER".to_owned(), |depth: u32| depth.to_string()));
     }
-    println!("\nThe rules with one mistake:");
+    println!("\nRules with one injected bug:");
     for (flaw, world) in flawed {
         let found = search(world, budget);
         match &found.broken {
@@ -108,8 +110,8 @@ fn figures<W: World>(found: &Found<W>) -> String {
     let Found { states, steps, depth, took, complete, broken, .. } = found;
     let end = match (broken, complete) {
         (Some(_), _) => "",
-        (None, true) => ", everything seen",
-        (None, false) => ", CUT SHORT by the budget",
+        (None, true) => ", exhaustive",
+        (None, false) => ", INCOMPLETE: budget exceeded",
     };
     format!("{states} states, {steps} steps, depth {depth}, {:.1} s{end}", took.as_secs_f64())
 }
@@ -120,7 +122,7 @@ fn steps<W: World>(trace: &Trace<W>) -> String {
     lines.collect::<Vec<_>>().join("\n")
 }
 
-/// A budget for a search that has to end soon.
+/// A budget of `millions` million states and `seconds` seconds.
 pub(crate) fn budget(millions: usize, seconds: u64) -> Budget {
     Budget { states: millions * 1_000_000, time: Duration::from_secs(seconds) }
 }
@@ -130,7 +132,7 @@ mod tests {
     use super::*;
     use crate::promise::{Broken, Goal};
 
-    /// Small enough for a debug build.
+    /// Bounds small enough for a debug build.
     fn small(nodes: u8, terms: u8, forks: u8) -> Bounds {
         Bounds { nodes, messages: 1, terms, crashes: 1, forks, changes: Changes::All }
     }
@@ -191,6 +193,6 @@ mod tests {
         let found =
             search(&Rules { bounds: SEARCHES[5], flaw: None }, Budget { states: 5_000, time: Duration::from_secs(60) });
         assert!(!found.complete && found.states < 6_000);
-        assert!(figures(&found).ends_with("CUT SHORT by the budget"), "{}", figures(&found));
+        assert!(figures(&found).ends_with("INCOMPLETE: budget exceeded"), "{}", figures(&found));
     }
 }

@@ -1,20 +1,20 @@
-//! Which triples a member wants next, and under which number: the ones `semantics.md` names, with the nodes in the order of the ring.
+//! The replica sets and term numbers that a member may propose, with nodes taken in ring order.
 //!
-//! Invariant: a wish names different nodes, each in the life it has now.
+//! A proposed replica set consists of distinct nodes, each in its current incarnation.
 
 use crate::{
     rules::{Bounds, Changes},
     state::{NONE, OWNER, REPLICA, State, Triple, WITNESS},
 };
 
-/// What `node`, a member of `term`, may propose instead of its triple. A replica that `lets` cannot take over and lets the
-/// witness do it.
+/// The replica sets that `node`, a member of `term`, may propose for the next term. A replica that `yields` cannot take
+/// over itself and proposes the witness as owner.
 pub(crate) fn wanted(state: &State, term: u8, node: u8, lets: bool, bounds: &Bounds) -> Vec<Triple> {
     let nodes = bounds.nodes;
     let triple = state.term(term).triple;
     let at = |seat: usize| triple[seat].map_or(NONE, |member| member.node);
     let (owner, replica, witness) = (at(OWNER), at(REPLICA), at(WITNESS));
-    // The next on the ring that has no seat.
+    // The next node on the ring that is not in the replica set.
     let spare = (1..nodes).map(|step| (owner + step) % nodes).find(|node| ![owner, replica, witness].contains(node));
     let or = |other: u8| spare.unwrap_or(other);
     let mut wanted = if replica == NONE {
@@ -26,11 +26,11 @@ pub(crate) fn wanted(state: &State, term: u8, node: u8, lets: bool, bounds: &Bou
         vec![[replica, witness, or(owner)]]
     } else {
         vec![
-            // The replica is silent: the witness becomes the replica.
+            // The replica does not respond: the witness becomes the replica.
             [owner, witness, or(replica)],
-            // The witness is gone, or came back in a new life.
+            // The witness is gone or has restarted.
             [owner, replica, or(witness)],
-            // Handing over: to the replica, to the witness, and to a node that joined.
+            // Handover to the replica, to the witness, or to a node that joined.
             [replica, witness, or(owner)],
             [witness, owner, replica],
             [spare.unwrap_or(NONE), owner, replica],
@@ -44,7 +44,7 @@ pub(crate) fn wanted(state: &State, term: u8, node: u8, lets: bool, bounds: &Bou
     wanted.into_iter().map(seated).collect()
 }
 
-/// The numbers a new term may bear: the next one, or one above all that was heard of other lineages.
+/// The possible numbers of a new term: the next number, or one above the highest term of all other lineages.
 pub(crate) fn numbers(state: &State, number: u8, lineage: u8) -> impl Iterator<Item = u8> {
     let next = number + 1;
     let foreign = state.terms().iter().filter(move |term| term.lineage != lineage).map(|term| term.number + 1).max();

@@ -1,8 +1,10 @@
-//! The rules of a slot, as every step that any node may take at any moment.
+//! The rules of the term model: every step that any node may take in a given state.
 //!
-//! Invariants: a step reads one node's memory and messages that were sent, never another node's memory (the two exceptions
-//! read what can no longer change and say so); no step waits for a clock, so a time-out may strike whenever it likes and a
-//! pause is a node that takes no steps.
+//! Invariants:
+//! - A step reads only one node's memory and messages that were sent. The two exceptions, marked below, read another
+//!   node's data that can no longer change.
+//! - No step waits for a clock. A timeout may therefore fire at any moment, and a paused node is one that takes no
+//!   steps.
 
 use crate::{
     flaw::Flaw,
@@ -10,48 +12,48 @@ use crate::{
     state::{Frame, Held, Log, MESSAGES, NODES, NONE, Node, OWNER, REPLICA, State, TERMS, Term, Triple, WITNESS},
 };
 
-/// What is searched: how many nodes, and how often each thing may happen.
+/// The limits of a search: the number of nodes and how often each event may occur.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Bounds {
     pub(crate) nodes: u8,
-    /// Different messages; each may be published again and again by a publisher that got no answer.
+    /// The number of distinct messages. A publisher that gets no reply may resend each of them any number of times.
     pub(crate) messages: u8,
-    /// Terms, the first one and those that are only proposed included.
+    /// The number of terms, including the first one and those that are only proposed.
     pub(crate) terms: u8,
     pub(crate) crashes: u8,
-    /// Times that somebody goes on without two votes.
+    /// How often a node may start a new lineage without a quorum.
     pub(crate) forks: u8,
     pub(crate) changes: Changes,
 }
 
-/// Which changes of the triple are asked for.
+/// The replica set changes that members may propose.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Changes {
-    /// Those that a failure calls for: takeover, another replica, another witness.
+    /// Only changes that a failure requires: takeover, a new replica or a new witness.
     Failover,
-    /// Handing over as well.
+    /// Failover and planned handover.
     All,
 }
 
-/// The rules, or the rules with one mistake in them.
+/// The term model, optionally with one injected bug.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Rules {
     pub(crate) bounds: Bounds,
     pub(crate) flaw: Option<Flaw>,
 }
 
-/// Where a new owner has its log from.
+/// The source of a new owner's log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Source {
-    /// Its own copy.
+    /// The new owner's local log.
     Own,
-    /// What the old owner sent it when it stopped.
+    /// The log that the old owner sent with its handover.
     Sealed,
-    /// The copy of another member, which had entered the term.
+    /// The log of another member that has entered the term.
     Member(u8),
 }
 
-/// One step.
+/// One step of the term model.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Action {
     Stamp { node: u8, message: u8 },
@@ -66,7 +68,7 @@ pub(crate) enum Action {
     Fork { node: u8 },
 }
 
-/// The steps of one state are collected here.
+/// The steps possible in one state, each with its resulting state.
 pub(crate) type Steps = Vec<(Action, State)>;
 
 impl Rules {
@@ -74,7 +76,7 @@ impl Rules {
         self.flaw == Some(flaw)
     }
 
-    /// Term 0 has the first three nodes in its seats and has begun; nothing is published.
+    /// The initial state: term 0 is active with the first three nodes as its replica set, and nothing is published.
     pub(crate) fn first(&self) -> State {
         let mut state = State::new([Node::EMPTY; NODES as usize]);
         let mut triple: Triple = [None; 3];
@@ -90,7 +92,7 @@ impl Rules {
         state
     }
 
-    /// Every step that can be taken in `state`, with where it leads.
+    /// Fills `steps` with every step possible in `state` and its resulting state.
     pub(crate) fn all_steps(&self, state: &State, steps: &mut Steps) {
         steps.clear();
         for node in 0..self.bounds.nodes {
@@ -103,13 +105,13 @@ impl Rules {
             self.begin(state, node, steps);
             self.fail(state, node, steps);
         }
-        // With some mistakes nothing that was ever said is past.
+        // Obsolete messages can be dropped only if the injected bug does not act on them.
         if !self.flaw.is_some_and(Flaw::heeds_the_past) {
             steps.iter_mut().for_each(|(_, next)| next.settle());
         }
     }
 
-    /// The seat of a node in a term; a restarted node has none (unless that is the mistake).
+    /// The role of `node` in `term`. A restarted node has none, unless that is the injected bug.
     fn seat(&self, state: &State, term: u8, node: u8) -> Option<usize> {
         if term == NONE {
             return None;
@@ -121,7 +123,7 @@ impl Rules {
         state.seat(term, node)
     }
 
-    /// An owner stamps what is published to it, and shows what its replica holds.
+    /// The owner appends published messages and commits the frames that its replica has acked.
     fn lead(&self, state: &State, node: u8, steps: &mut Steps) {
         let Node { at, voted, leading, .. } = *state.node(node);
         let sealed = voted != NONE && state.term(voted).sealed && !self.has(Flaw::SealedGoesOn);
@@ -152,7 +154,7 @@ impl Rules {
         }
     }
 
-    /// The replica takes what its owner sent, in order, and says so; not any more once it let the witness take over.
+    /// The replica receives its owner's frames in order and acks them, unless it has proposed the witness as owner.
     fn receive(&self, state: &State, node: u8, steps: &mut Steps) {
         if self.has(Flaw::FencedIsAcked) {
             self.receive_stale(state, node, steps);
@@ -180,7 +182,7 @@ impl Rules {
         steps.push((Action::Receive { node, term: at }, next));
     }
 
-    /// The first that a replica hears of its owner: how much of the owner's log its own copy is. What agrees is kept.
+    /// Handles the first message from a new owner: the replica keeps the part of its log that matches the owner's.
     fn meet(&self, state: &mut State, node: u8) {
         let Node { at, held, .. } = *state.node(node);
         let (log, from) = (state.term(at).log, state.term(at).from);
@@ -195,11 +197,11 @@ impl Rules {
         } else {
             Held { of: at, len: from, hole: common, end: from }
         };
-        // Who was whole before still is: nothing after `from` is shown before it has it.
+        // An in-sync replica stays in sync: nothing after `from` is committed before the replica holds it.
         me.complete &= me.held.hole == NONE;
     }
 
-    /// The mistake of a replica that has left a term and still says yes to its owner.
+    /// Injected bug: a replica that has left a term still acks that term's owner.
     fn receive_stale(&self, state: &State, node: u8, steps: &mut Steps) {
         for index in 0..state.count() {
             let term = state.term(index);
@@ -212,8 +214,8 @@ impl Rules {
         }
     }
 
-    /// A replica gets what it lacks from anyone whose log agrees with its owner's where the hole ends. Logs that agree there
-    /// agree before it and never change there, so reading the other's memory is reading an old message of it.
+    /// A replica backfills its missing range from any node whose log matches the owner's up to the end of the range.
+    /// That prefix never changes, so reading the other node's memory is equivalent to reading an old message from it.
     fn fill(&self, state: &State, node: u8, steps: &mut Steps) {
         let Held { of, hole, end, .. } = state.node(node).held;
         if hole == NONE {
@@ -231,8 +233,8 @@ impl Rules {
         }
     }
 
-    /// An owner or a whole replica asks for the next term, or a replica that never met its owner: it lets the witness take
-    /// over, which may have been the replica before. Asking is voting.
+    /// An owner or an in-sync replica proposes the next term, and thereby votes for it. A replica that has received
+    /// nothing from its owner instead proposes the witness, which may have been the previous replica.
     fn propose(&self, state: &State, node: u8, steps: &mut Steps) {
         let Node { at, voted, leading, complete, .. } = *state.node(node);
         let Some(seat) = self.seat(state, at, node) else { return };
@@ -255,7 +257,7 @@ impl Rules {
                 let mut next = *state;
                 let mut term = Term { votes: 1 << seat, ..Term::proposed(number, old.lineage, at, triple) };
                 if seat == OWNER && triple[OWNER] != old.triple[OWNER] {
-                    // The owner hands over: it stops for good, and this message carries its log.
+                    // Handover: the owner stops permanently, and the proposal carries its log.
                     (term.sealed, term.log, term.base) = (true, old.log, old.shown());
                     if self.has(Flaw::InheritanceForgotten) {
                         term.base = old.released;
@@ -274,7 +276,8 @@ impl Rules {
         }
     }
 
-    /// A member that has not voted votes for the first who asks. That is the second vote: it enters the new term at once.
+    /// A member that has not voted yet votes for a proposal. This second vote decides the term, so the member enters it
+    /// immediately.
     fn vote(&self, state: &State, node: u8, steps: &mut Steps) {
         let Node { at, voted, .. } = *state.node(node);
         for index in 0..state.count() {
@@ -294,7 +297,8 @@ impl Rules {
         }
     }
 
-    /// Whoever hears of a newer term enters it: in its own lineage always, in another when nothing it holds would be lost.
+    /// A node enters a newer term that it learns of: always within its own lineage, and in another lineage only if none
+    /// of its messages would be lost.
     fn enter(&self, state: &State, node: u8, steps: &mut Steps) {
         let at = state.node(node).at;
         for index in (0..state.count()).filter(|index| *index != at && state.decided(*index)) {
@@ -312,8 +316,9 @@ impl Rules {
         }
     }
 
-    /// The owner and a whole replica hold all that was shown when they go on to the very next term; and a witness that was
-    /// one of the two, if the replica says by asking that nothing was shown since.
+    /// Moves `node` into `term`. It stays in sync only if `term` directly follows its current term and it is the owner,
+    /// an in-sync replica, or a witness that was one of the two. For the witness, the replica's proposal must show that
+    /// nothing was committed since.
     fn go_over(&self, state: &mut State, node: u8, term: u8) {
         let Node { at, complete, .. } = *state.node(node);
         let Term { sealed, triple, .. } = *state.term(term);
@@ -327,7 +332,7 @@ impl Rules {
         state.node_mut(node).enter(term, complete);
     }
 
-    /// The owner of a new term takes its log and begins.
+    /// The owner of a new term obtains its log and activates the term.
     fn begin(&self, state: &State, node: u8, steps: &mut Steps) {
         let Node { at, complete, .. } = *state.node(node);
         if self.seat(state, at, node) != Some(OWNER) || state.term(at).active {
@@ -337,7 +342,8 @@ impl Rules {
         let mut begin = |source, log: Log, from, base| {
             let mut next = *state;
             let begun = next.term_mut(at);
-            // Nothing is shown before the replica has met this owner: until then it may take over from an older copy.
+            // Nothing is committed before the replica acknowledges this owner: until then it may take over with an
+            // older log.
             let shown = if self.has(Flaw::ShownBeforeMet) { base } else { 0 };
             (begun.active, begun.log, begun.base, begun.released, begun.acked) = (true, log, base, shown, 0);
             begun.from = if self.has(Flaw::ShownUncopied) { base } else { from };
@@ -349,7 +355,7 @@ impl Rules {
             let log = state.contiguous(node);
             let before = term.parent;
             let led = before != NONE && self.seat(state, before, node) == Some(OWNER);
-            // Who led before knows what it showed; anyone else has to take all it holds for shown.
+            // The previous owner knows its commit position; any other node must treat its whole log as committed.
             let base = if led { state.term(before).shown().min(log.len()) } else { log.len() };
             for from in told(state, before, base).filter(|from| !led || *from == state.term(before).told().min(base)) {
                 begin(Source::Own, log, from, base);
@@ -361,7 +367,8 @@ impl Rules {
             }
         }
         for from in (0..self.bounds.nodes).filter(|from| *from != node) {
-            // A complete member of this term has left the one before, and its copy stays as it is until the term begins.
+            // An in-sync member of this term has left the previous one, so its log cannot change until this term is
+            // active.
             let member = state.node(from);
             let led = term.parent != NONE && self.seat(state, term.parent, from) == Some(OWNER);
             if member.at == at && member.complete && !led {
@@ -372,7 +379,7 @@ impl Rules {
     }
 }
 
-/// Up to where a new owner may know that frames were shown in the term before: nothing, or all that was.
+/// The commit positions of term `before` that a new owner may know: 0, or the last one that its owner knew.
 fn told(state: &State, before: u8, base: u8) -> impl Iterator<Item = u8> {
     let all = if before == NONE { 0 } else { state.term(before).told().min(base) };
     std::iter::once(0).chain((all > 0).then_some(all))

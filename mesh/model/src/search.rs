@@ -1,7 +1,7 @@
-//! Breadth-first search of everything that can happen in a world, one layer of steps after another.
+//! Breadth-first search over all reachable states of a model.
 //!
-//! Invariants: no state is looked at twice; the first state that breaks a promise is reached by as few steps as any, and the
-//! steps come with it; a search that was cut short says so.
+//! Each state is expanded once. The first violation found has a shortest trace, which is returned with it. A search
+//! that exceeds its budget is marked incomplete.
 
 use std::{
     collections::HashMap,
@@ -12,39 +12,39 @@ use std::{
 
 use crate::clock;
 
-/// Something that can be searched: what may happen in it, what must hold and what must be possible.
+/// A model that can be searched: its steps, its invariants and its reachability goals.
 pub(crate) trait World {
-    /// One moment.
+    /// A state of the model.
     type State: Copy;
-    /// One step.
+    /// A step from one state to the next.
     type Action: Copy;
-    /// A promise that a moment breaks.
+    /// A violated invariant.
     type Broken: Copy;
-    /// Something that has to be possible.
+    /// A situation that must be reachable.
     type Goal: Copy + Debug + 'static;
-    /// All of those.
+    /// Every goal.
     const GOALS: &'static [Self::Goal];
 
-    /// Where everything begins.
+    /// The initial state.
     fn initial(&self) -> Self::State;
-    /// Every step that can be taken in `state`, with where it leads.
+    /// Fills `steps` with every step possible in `state` and its resulting state.
     fn steps(&self, state: &Self::State, steps: &mut Vec<(Self::Action, Self::State)>);
-    /// A name of the state: equal states have equal names, and 64 bits tell tens of millions apart.
+    /// A hash of the state. 64 bits are enough to distinguish tens of millions of states.
     fn fingerprint(state: &Self::State) -> u64;
-    /// The first promise that `state` breaks.
+    /// The first invariant that `state` violates.
     fn broken(state: &Self::State) -> Option<Self::Broken>;
-    /// Whether this step reached the goal.
+    /// Whether `action`, which led to `state`, reached `goal`.
     fn reached(goal: Self::Goal, action: Self::Action, state: &Self::State) -> bool;
 
-    /// What is searched, in words.
+    /// Describes the bounds of the search.
     fn title(&self) -> String;
-    /// A broken promise in words.
+    /// Describes a violated invariant.
     fn sentence(broken: Self::Broken) -> &'static str;
-    /// One step in words; `state` is where it led.
+    /// Describes a step; `state` is its result.
     fn told(action: Self::Action, state: &Self::State) -> String;
 }
 
-/// A fingerprint is a hash already.
+/// A hasher that passes a fingerprint through, because it is already a hash.
 #[derive(Default)]
 struct AsIs(u64);
 
@@ -64,37 +64,37 @@ impl Hasher for AsIs {
     }
 }
 
-/// From a state's fingerprint to that of a state one step before it.
+/// Maps a state's fingerprint to that of its predecessor.
 type Seen = HashMap<u64, u64, BuildHasherDefault<AsIs>>;
 
-/// One step of a trace, and where it led.
+/// A sequence of steps, each with its resulting state.
 pub(crate) type Trace<W> = Vec<(<W as World>::Action, <W as World>::State)>;
 
-/// What a search found.
+/// The result of a search.
 pub(crate) struct Found<W: World> {
-    /// Different states.
+    /// The number of distinct states visited.
     pub(crate) states: usize,
-    /// Steps that were taken from them, those to known states included.
+    /// The number of steps taken, including those that led to known states.
     pub(crate) steps: u64,
-    /// Steps from the first state to the farthest.
+    /// The distance from the initial state to the farthest one, in steps.
     pub(crate) depth: u32,
     pub(crate) took: Duration,
-    /// Everything within the bounds was seen; otherwise memory or time ran out and the next layer is missing.
+    /// Whether every state within the bounds was visited before the budget ran out.
     pub(crate) complete: bool,
-    /// The shortest way to a broken promise; the search ends there.
+    /// The first violation, with a shortest trace to it. The search stops there.
     pub(crate) broken: Option<(W::Broken, Trace<W>)>,
-    /// Goals in the order of [`World::GOALS`]: in how many steps each was first reached.
+    /// For each of [`World::GOALS`], the depth at which it was first reached.
     pub(crate) goals: Vec<Option<u32>>,
 }
 
-/// How long a search may take and how much it may hold.
+/// The state and time limits of a search.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Budget {
     pub(crate) states: usize,
     pub(crate) time: Duration,
 }
 
-/// Searches all that can happen in `world`.
+/// Visits every reachable state of `model`, within `budget`.
 pub(crate) fn search<W: World>(world: &W, budget: Budget) -> Found<W> {
     let start = clock::now();
     let first = world.initial();
@@ -158,7 +158,7 @@ fn note_goals<W: World>(found: &mut Found<W>, action: W::Action, state: &W::Stat
     }
 }
 
-/// The steps from the first state to the one of that name, taken again.
+/// Reconstructs the trace from the initial state to the state with fingerprint `last`.
 fn trace<W: World>(world: &W, seen: &Seen, last: u64) -> Trace<W> {
     let mut names = vec![last];
     while let Some(before) = names.last().and_then(|name| seen.get(name)).filter(|before| **before != 0) {

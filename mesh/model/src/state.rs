@@ -1,45 +1,46 @@
-//! What a slot's nodes know and what they ever said, small enough that tens of millions of it fit into memory.
+//! The state of the term model: each node's memory and every message sent. It is compact so that tens of millions of
+//! states fit in memory.
 //!
 //! Invariants:
-//! - a message that was sent stays in flight for ever: the facts in [`Term`] are the messages, and any receiver may read any
-//!   of them late, twice, out of order or never. Loss, delay, repetition and every kind of cut are therefore in every run;
-//! - a fact is written only by who would send it, and read only as who would receive it;
-//! - a node's own memory is in [`Node`] and is gone after a crash; what it had sent before is not.
+//! - A sent message stays in flight forever. The fields of [`Term`] represent the messages, and a receiver may read
+//!   them late, twice, out of order or never. Every search therefore covers loss, delay, duplication and partitions.
+//! - Only the sender of a message writes its field, and only a receiver reads it.
+//! - A crash erases the node's memory ([`Node`]) but not the messages that it sent.
 
-/// Nodes at most.
+/// The maximum number of nodes.
 pub(crate) const NODES: u8 = 4;
-/// Messages at most; each stands in a log at most once.
+/// The maximum number of messages; each occurs at most once in a log.
 pub(crate) const MESSAGES: usize = 3;
-/// Terms at most that are ever proposed.
+/// The maximum number of terms ever proposed.
 pub(crate) const TERMS: usize = 7;
-/// No term, no candidate, no hole.
+/// Marks an absent term, vote or missing range.
 pub(crate) const NONE: u8 = u8::MAX;
 
-/// One life of a node: what holds a seat and casts a vote.
+/// One incarnation of a node. Roles and votes belong to incarnations.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Member {
     pub(crate) node: u8,
     pub(crate) generation: u8,
 }
 
-/// The seats of a term.
+/// Index of the owner in a replica set.
 pub(crate) const OWNER: usize = 0;
-/// The one that must hold a frame before anyone is shown it.
+/// Index of the replica, which must hold a frame before it is committed.
 pub(crate) const REPLICA: usize = 1;
-/// The one that only votes.
+/// Index of the witness, which only votes.
 pub(crate) const WITNESS: usize = 2;
 
-/// Who holds the seats.
+/// The owner, replica and witness of a term.
 pub(crate) type Triple = [Option<Member>; 3];
 
-/// One message in a log: which, and the term whose owner stamped it. Its `n` is its place.
+/// A log entry: the message and the term in which it was appended. Its offset is its index in the log.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Frame {
     pub(crate) message: u8,
     pub(crate) stamped: u8,
 }
 
-/// A log from its first frame on.
+/// A slot's log, starting at its first frame.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Log {
     frames: [Frame; MESSAGES],
@@ -64,13 +65,13 @@ impl Log {
         self.frames().iter().any(|frame| frame.message == message)
     }
 
-    /// How many frames the two have in common from the first on.
+    /// The length of the common prefix of the two logs.
     pub(crate) fn common(&self, other: &Log) -> u8 {
         let same = self.frames().iter().zip(other.frames()).take_while(|(one, two)| one == two).count();
         u8::try_from(same).unwrap_or(NONE)
     }
 
-    /// Up to where the two agree from place `from` on.
+    /// The end of the range, starting at index `from`, in which the two logs match.
     pub(crate) fn agrees(&self, other: &Log, from: u8) -> u8 {
         let pairs = self.frames().iter().zip(other.frames()).skip(usize::from(from));
         from + u8::try_from(pairs.take_while(|(one, two)| one == two).count()).unwrap_or(NONE)
@@ -83,35 +84,35 @@ impl Log {
     }
 }
 
-/// A term: a proposal for the next triple until it has its votes, then the triple, then what its owner and its replica said.
+/// A term: a proposal until it has a quorum, then the replica set and the messages of its owner and replica.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Term {
-    /// Rises along a lineage; a node never goes back to a lower one.
+    /// Increases along a lineage; a node never returns to a lower number.
     pub(crate) number: u8,
     pub(crate) lineage: u8,
-    /// The term whose members vote for this one; [`NONE`] begins a lineage.
+    /// The term whose members vote for this one; [`NONE`] if this term starts a lineage.
     pub(crate) parent: u8,
     pub(crate) triple: Triple,
-    /// Seats of the parent that voted for it, as bits.
+    /// Bit set of the parent's roles that voted for this term.
     pub(crate) votes: u8,
-    /// The old owner stopped for it, and `log` and `base` are what it handed over.
+    /// The old owner stopped and handed over; `log` and `base` are the data that it sent.
     pub(crate) sealed: bool,
-    /// The owner began: what follows was said by it, but for `acked`.
+    /// The owner has started the term. It writes all of the following fields except `acked`.
     pub(crate) active: bool,
-    /// What the owner stamped and sent, from the first frame of the slot on.
+    /// The frames that the owner appended and sent, starting at the slot's first frame.
     pub(crate) log: Log,
-    /// Frames up to here may have been shown before the term.
+    /// Frames up to this position may have been committed before this term.
     pub(crate) base: u8,
-    /// Frames up to here are known to have been; later ones go to the replica one by one.
+    /// Frames up to this position are known to be committed; later ones are replicated one by one.
     pub(crate) from: u8,
-    /// The replica said it holds the frames after `from` up to here.
+    /// The replica has acked the frames from `from` up to this position.
     pub(crate) acked: u8,
-    /// The owner showed the frames up to here.
+    /// The owner has committed the frames up to this position.
     pub(crate) released: u8,
 }
 
 impl Term {
-    /// A term that nobody has voted for.
+    /// A proposal without any votes.
     pub(crate) fn proposed(number: u8, lineage: u8, parent: u8, triple: Triple) -> Term {
         Term {
             number,
@@ -129,25 +130,25 @@ impl Term {
         }
     }
 
-    /// Up to where its owner knows that frames were shown.
+    /// The position up to which this term's owner knows that frames are committed.
     pub(crate) fn told(&self) -> u8 {
         self.from.max(self.released)
     }
 
-    /// Up to where frames may have been shown by now, in this term or before it.
+    /// The position up to which frames may have been committed, in this term or an earlier one.
     pub(crate) fn shown(&self) -> u8 {
         self.base.max(self.released)
     }
 }
 
-/// The frames a node holds: a beginning of the log of term `of`, perhaps with a hole in it.
+/// The frames that a node holds: a prefix of the log of term `of`, possibly with one missing range.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Held {
     pub(crate) of: u8,
     pub(crate) len: u8,
-    /// Where the hole begins; [`NONE`] = there is no hole.
+    /// The start of the missing range, or [`NONE`] if there is none.
     pub(crate) hole: u8,
-    /// Where it ends.
+    /// The end of the missing range.
     pub(crate) end: u8,
 }
 
@@ -163,13 +164,14 @@ impl Held {
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Node {
     pub(crate) generation: u8,
-    /// The newest term it knows and takes part in; [`NONE`] after a start.
+    /// The newest term that the node has entered; [`NONE`] after a restart.
     pub(crate) at: u8,
-    /// The proposal it voted for in that term.
+    /// The proposal that the node voted for in its current term.
     pub(crate) voted: u8,
-    /// It began its term as the owner and has not stopped.
+    /// The node started its current term as the owner and has not stopped.
     pub(crate) leading: bool,
-    /// It holds every frame that was shown in its lineage before its term (and, as replica, what it acked since).
+    /// The node holds every frame committed in its lineage before its term and, as a replica, every frame it acked
+    /// since.
     pub(crate) complete: bool,
     pub(crate) held: Held,
 }
@@ -179,26 +181,26 @@ impl Node {
     pub(crate) const EMPTY: Node =
         Node { generation: 0, at: NONE, voted: NONE, leading: false, complete: false, held: Held::NOTHING };
 
-    /// Goes over to a term: whatever it was before, it no longer is.
+    /// Enters `term`, clearing the vote and the ownership of the previous term.
     pub(crate) fn enter(&mut self, term: u8, complete: bool) {
         (self.at, self.voted, self.leading, self.complete) = (term, NONE, false, complete);
     }
 }
 
-/// One moment of the slot.
+/// One state of the term model.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct State {
     pub(crate) nodes: [Node; NODES as usize],
     terms: [Term; TERMS],
     count: u8,
-    /// Messages that somebody published.
+    /// The number of messages published so far.
     pub(crate) published: u8,
     pub(crate) crashes: u8,
     pub(crate) forks: u8,
 }
 
 impl State {
-    /// No term yet.
+    /// A state without any term.
     pub(crate) fn new(nodes: [Node; NODES as usize]) -> State {
         let nothing = Term::proposed(0, 0, NONE, [None; 3]);
         State { nodes, terms: [nothing; TERMS], count: 0, published: 0, crashes: 0, forks: 0 }
@@ -228,7 +230,7 @@ impl State {
         &mut self.nodes[usize::from(node)]
     }
 
-    /// Puts a term behind the others; its index.
+    /// Appends a term and returns its index.
     pub(crate) fn add(&mut self, term: Term) -> u8 {
         let index = self.count;
         self.terms[usize::from(index)] = term;
@@ -236,7 +238,7 @@ impl State {
         index
     }
 
-    /// The seat of `node` in the term, if this life of it has one.
+    /// The role of the current incarnation of `node` in `term`, if it has one.
     pub(crate) fn seat(&self, term: u8, node: u8) -> Option<usize> {
         let member = self.member(node);
         self.term(term).triple.iter().position(|seat| *seat == Some(member))
@@ -246,19 +248,19 @@ impl State {
         Member { node, generation: self.node(node).generation }
     }
 
-    /// Two of the three must agree; a term of one member is followed on that member's word.
+    /// The votes needed to succeed `term`: two, or one if the term has a single member.
     pub(crate) fn quorum(&self, term: u8) -> u32 {
         let seats = self.term(term).triple.iter().flatten().count();
         if seats == 1 { 1 } else { 2 }
     }
 
-    /// Whether the term is more than a proposal.
+    /// Whether the term has been elected, as opposed to only proposed.
     pub(crate) fn decided(&self, term: u8) -> bool {
         let Term { parent, votes, .. } = *self.term(term);
         parent == NONE || votes.count_ones() >= self.quorum(parent)
     }
 
-    /// The frames a node holds, each at its place.
+    /// The frames that a node holds, in log order.
     pub(crate) fn held(&self, node: u8) -> impl Iterator<Item = Frame> {
         let Held { of, len, hole, end } = self.node(node).held;
         let log = if of == NONE { Log::default() } else { self.term(of).log };
@@ -266,13 +268,13 @@ impl State {
         frames.map(move |n| log.frames()[usize::from(n)])
     }
 
-    /// The frames a node holds from the first on, up to its hole.
+    /// The frames that a node holds, up to its missing range.
     pub(crate) fn contiguous(&self, node: u8) -> Log {
         let Held { of, len, hole, end: _ } = self.node(node).held;
         if of == NONE { Log::default() } else { self.term(of).log.truncated(len.min(hole)) }
     }
 
-    /// Forgets what nobody can tell any more, so that moments that differ in nothing else are one.
+    /// Erases data that no node can observe any more, so that equivalent states get the same fingerprint.
     pub(crate) fn settle(&mut self) {
         for index in 0..self.count {
             let term = *self.term(index);
@@ -295,7 +297,7 @@ impl State {
         }
     }
 
-    /// Whether somebody may still vote for the proposal.
+    /// Whether any member may still vote for the proposal.
     fn electable(&self, term: u8) -> bool {
         let Term { parent, votes, .. } = *self.term(term);
         let open = |node: u8| {
@@ -311,7 +313,7 @@ impl State {
         (0..NODES).any(open)
     }
 
-    /// A name of the state: equal states have equal names, and 64 bits tell tens of millions apart.
+    /// A hash of the state. 64 bits are enough to distinguish tens of millions of states.
     pub(crate) fn fingerprint(&self) -> u64 {
         let mut bytes = Vec::with_capacity(256);
         bytes.extend([self.published, self.crashes, self.forks]);

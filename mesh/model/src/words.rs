@@ -1,6 +1,6 @@
-//! The steps of terms in words.
+//! Describes the bounds, steps and violations of the term model for the report.
 //!
-//! Invariant: a sentence says who does what; nodes are letters, and a dash after one is another life of it.
+//! Nodes are letters, and each apostrophe after a letter marks a restart.
 
 use crate::{
     promise::Broken,
@@ -8,28 +8,28 @@ use crate::{
     state::{Member, State, Triple},
 };
 
-/// What is searched.
+/// Describes the bounds of a search.
 pub(crate) fn title(bounds: &Bounds) -> String {
     let Bounds { nodes, messages, terms, crashes, forks, changes } = bounds;
     let changes = match changes {
         Changes::Failover => "failover only",
-        Changes::All => "failover and handing over",
+        Changes::All => "failover and handover",
     };
     format!("{nodes} nodes, {messages} messages, {terms} terms, {crashes} crash, {forks} new lineage, {changes}")
 }
 
-/// A broken promise.
+/// Describes a violated invariant.
 pub(crate) fn sentence(broken: Broken) -> &'static str {
     match broken {
-        Broken::TwoFrames => "two frames were shown at one (lineage, n)",
-        Broken::NotInherited => "a later owner of the lineage lacks a frame that was shown",
-        Broken::TwoBranches => "two branches both call themselves whole",
-        Broken::Uncopied => "a frame was shown for the first time while the replica lacked it",
-        Broken::Lost => "a frame that two nodes held is held by none",
+        Broken::TwoFrames => "two frames were committed at the same lineage and offset",
+        Broken::NotInherited => "a later owner in the lineage lacks a committed frame",
+        Broken::TwoBranches => "two terms were elected as successors of the same term",
+        Broken::Uncopied => "a frame was first committed while the replica lacked it",
+        Broken::Lost => "a frame that two nodes held is lost",
     }
 }
 
-/// Nodes are letters.
+/// The letter that stands for a node.
 pub(crate) fn name(node: u8) -> char {
     char::from(b'A' + node)
 }
@@ -44,35 +44,35 @@ fn seats(triple: &Triple) -> String {
     triple.iter().map(seat).collect::<Vec<_>>().join(" ")
 }
 
-/// One step in words; `state` is where it led.
+/// Describes a step; `state` is its result.
 pub(crate) fn told(action: Action, state: &State) -> String {
     let at = |node: u8| state.node(node).at;
     match action {
-        Action::Stamp { node, message } => format!("{} stamps message {message} in term {}", name(node), at(node)),
+        Action::Stamp { node, message } => format!("{} appends message {message} in term {}", name(node), at(node)),
         Action::Receive { node, term } => {
             let acked = state.term(term).acked;
-            format!("{} hears the owner of term {term} and acks {acked}", name(node))
+            format!("{} receives from the owner of term {term} and acks {acked}", name(node))
         }
         Action::Release { node } => {
-            format!("{} shows frame {} of term {}", name(node), state.term(at(node)).released, at(node))
+            format!("{} commits frame {} of term {}", name(node), state.term(at(node)).released, at(node))
         }
         Action::Propose { node, term } => {
             let Some(proposal) = state.terms().get(usize::from(term)) else { return String::new() };
-            let verb = if proposal.sealed { "stops and hands over" } else { "asks for" };
+            let verb = if proposal.sealed { "stops and hands over" } else { "proposes" };
             format!("{} {verb}: term {term} ({}) after term {}", name(node), seats(&proposal.triple), proposal.parent)
         }
         Action::Vote { node, term } => format!("{} votes for term {term} and enters it", name(node)),
-        Action::Enter { node, term } => format!("{} hears of term {term} and enters it", name(node)),
+        Action::Enter { node, term } => format!("{} learns of term {term} and enters it", name(node)),
         Action::Begin { node, source } => {
             let log = match source {
                 Source::Own => "its own log".to_owned(),
-                Source::Sealed => "the log it was handed".to_owned(),
+                Source::Sealed => "the log from the handover".to_owned(),
                 Source::Member(from) => format!("the log of {}", name(from)),
             };
             format!("{} begins term {} with {log}", name(node), at(node))
         }
-        Action::Fill { node, from } => format!("{} gets what it lacks from {}", name(node), name(from)),
-        Action::Crash { node } => format!("{} dies and starts again, empty, as {}'", name(node), name(node)),
-        Action::Fork { node } => format!("{} goes on alone with a new lineage in term {}", name(node), at(node)),
+        Action::Fill { node, from } => format!("{} backfills its missing range from {}", name(node), name(from)),
+        Action::Crash { node } => format!("{} crashes and restarts empty as {}'", name(node), name(node)),
+        Action::Fork { node } => format!("{} starts a new lineage alone in term {}", name(node), at(node)),
     }
 }

@@ -1,6 +1,7 @@
-//! Whom to dial, when, and by which endpoint.
+//! Outbound connections of the driver.
 //!
-//! Invariants: what the values `peers` and `seeds` decide is done at once, in tasks that tell the loop how it went.
+//! [`Peers`] and [`Seeds`] decide what to dial. Each dial and each seed resolution runs in a task that reports its
+//! result to the event loop.
 
 use std::{
     collections::BTreeMap,
@@ -24,7 +25,7 @@ use crate::{
     seeds::{self, Seeds},
 };
 
-/// See the module.
+/// Dials peers and seeds when their schedules are due.
 pub(super) struct Dialling {
     pub(super) gate: Gate,
     pub(super) peers: Peers,
@@ -36,7 +37,7 @@ pub(super) struct Dialling {
 }
 
 impl Dialling {
-    /// Nobody known but the seeds. `ourselves` is where we know to be.
+    /// Creates a dialler that knows only the seeds. `own_addresses` are the known addresses of this node.
     pub(super) fn new<H>(
         config: &Config,
         gate: Gate,
@@ -55,7 +56,7 @@ impl Dialling {
         }
     }
 
-    /// Dials who is due and says when to look again.
+    /// Starts the dials that are due, and returns the next deadline.
     pub(super) fn perform(&mut self, now: Instant) -> Instant {
         while let Some((node, addr)) = self.peers.poll_dial(now) {
             self.dial(Some(node), addr);
@@ -65,18 +66,18 @@ impl Dialling {
         self.peers.poll_timeout().map_or(due, |at| due.min(at))
     }
 
-    /// Resolves the seeds if it is time; `alone` says that we have no link.
+    /// Starts resolving the seeds if that is due. `alone` is set if the node has no link.
     pub(super) fn handle_timeout(&mut self, alone: bool, now: Instant) {
         if let Some(names) = self.seeds.handle_timeout(alone, now) {
             let inputs = self.inputs.clone();
             self.tracker.spawn(async move {
-                // The loop may have ended meanwhile.
+                // The event loop may already have ended.
                 let _ = inputs.send(Input::Seeds(seeds::resolve(names).await)).await;
             });
         }
     }
 
-    /// The seeds are at these addresses.
+    /// Dials the resolved seed addresses that have no link yet.
     pub(super) fn handle_seeds(&mut self, found: Vec<SocketAddr>, links: &BTreeMap<NodeId, Arc<Link>>) {
         let linked =
             |addr| links.values().any(|link| link.connection.remote_address() == addr || link.peer.addr == addr);
@@ -85,21 +86,21 @@ impl Dialling {
         }
     }
 
-    /// There is something to tell a node without link.
+    /// Dials a node that has gossip pending but no link, if the dial policy allows.
     pub(super) fn handle_wanted(&mut self, node: NodeId, now: Instant) {
         if let Some(addr) = self.peers.handle_wanted(node, now) {
             self.dial(Some(node), addr);
         }
     }
 
-    /// A connection greeted or came to nothing.
+    /// Records that a connection attempt has ended, successfully or not.
     pub(super) fn handle_dialled(&mut self, way: Way) {
         if let Some(target) = way.target() {
             self.seeds.handle_dialled(target.addr);
         }
     }
 
-    /// It came to nothing.
+    /// Schedules a retry if the failed connection was dialled to a known node.
     pub(super) fn handle_failed(&mut self, way: Way, now: Instant) {
         if let Some(node) = way.target().and_then(|target| target.node) {
             self.peers.handle_dial_failed(node, now);

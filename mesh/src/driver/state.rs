@@ -1,7 +1,9 @@
-//! What the loop owns, and how each input changes it.
+//! The state of the driver's event loop, and how each input changes it.
 //!
-//! Invariants: at most one link per node, the one in `links`; `LinkUp` and `LinkDown` are told exactly when `links` changes;
-//! whatever membership wants done is done before the loop sleeps.
+//! Invariants:
+//! - There is at most one link per node: the one in `links`.
+//! - `LinkUp` and `LinkDown` are delivered exactly when `links` changes.
+//! - All membership outputs are performed before the loop sleeps.
 
 use std::{
     collections::BTreeMap,
@@ -28,7 +30,7 @@ use crate::{
     rng::SplitMix,
 };
 
-/// Everything the loop changes.
+/// The mutable state of the event loop.
 pub(super) struct State<H> {
     config: Config,
     dialling: Dialling,
@@ -39,9 +41,9 @@ pub(super) struct State<H> {
     told: Told,
 }
 
-/// We told everyone that we left.
+/// The state after this node has announced that it leaves.
 struct Leaving {
-    /// When the links are closed; `None` when they are.
+    /// When to close the links; `None` once they are closed.
     close_at: Option<Instant>,
     waiting: Vec<oneshot::Sender<()>>,
 }
@@ -66,7 +68,7 @@ impl<H: Handler> State<H> {
         }
     }
 
-    /// Does what is to be done now and says when time has to be looked at again.
+    /// Performs all pending work and returns the next deadline.
     pub(super) fn perform(&mut self, now: Instant) -> Result<Instant, RunError> {
         while let Some(output) = self.membership.poll_output() {
             self.perform_output(output, now)?;
@@ -119,7 +121,7 @@ impl<H: Handler> State<H> {
         Ok(())
     }
 
-    /// Ends every link, telling the handler, and whoever waits for our leaving.
+    /// Closes every link, and notifies the handler and the callers waiting in `Mesh::leave`.
     pub(super) fn stop(&mut self, reason: &str) {
         let links = std::mem::take(&mut self.links);
         self.publish_links();
@@ -131,7 +133,7 @@ impl<H: Handler> State<H> {
             self.dialling.gate.endpoint().close(CloseCode::Leaving.code(), reason.as_bytes());
         }
         for done in self.leaving.iter_mut().flat_map(|leaving| leaving.waiting.drain(..)) {
-            // Whoever asked may have stopped waiting.
+            // The caller may have stopped waiting.
             let _ = done.send(());
         }
     }
@@ -155,7 +157,7 @@ impl<H: Handler> State<H> {
         Ok(())
     }
 
-    /// Follows what gossip knows: whom to dial, and which links lead to a process that is no more.
+    /// Applies membership changes: updates the dial policy and closes links to replaced incarnations.
     fn handle_members(&mut self, now: Instant) {
         let mut outdated = Vec::new();
         for member in self.membership.peers() {
@@ -201,7 +203,7 @@ impl<H: Handler> State<H> {
     fn refuse_gossip(&self, error: &dyn std::fmt::Display) {
         count(&self.context.shared.counters.gossip_malformed);
         self.context.shared.refusals.count(RefusalReason::Gossip);
-        tracing::debug!(%error, "gossip that cannot be read");
+        tracing::debug!(%error, "malformed gossip");
     }
 
     fn handle_greeted(&mut self, greeted: Box<Greeted>, way: Way, now: Instant) {
@@ -213,7 +215,7 @@ impl<H: Handler> State<H> {
         let generations = (linked.map(|link| link.peer.generation), known.map(|known| known.generation));
         let verdict = match self.leaving {
             Some(_) => Verdict::Close(CloseCode::Leaving),
-            // Its handshake may have ended in the moment before the keys changed.
+            // The handshake may have completed just before a key rotation.
             None if !self.dialling.gate.accepts(&greeted.connection) => Verdict::Close(CloseCode::Rekeyed),
             None => judge(self.config.node < peer.node, generations.0, generations.1, peer.generation),
         };
@@ -231,7 +233,7 @@ impl<H: Handler> State<H> {
         }
     }
 
-    /// The earlier process of a linked node was asked whether it is alive, because a later one greeted us.
+    /// Handles the probe of a linked node's earlier incarnation, started because a later one connected.
     fn handle_asked(&mut self, greeted: Box<Greeted>, way: Way, earlier: &Arc<Link>, answers: bool, now: Instant) {
         let linked = self.links.get(&earlier.node()).is_some_and(|current| Arc::ptr_eq(current, earlier));
         if answers && linked {
@@ -260,12 +262,12 @@ impl<H: Handler> State<H> {
         let (connection, mut peer, control) = link::split(greeted);
         let remote = connection.remote_address().ip().to_canonical();
         if peer.addr.ip().is_loopback() && !remote.is_loopback() {
-            // It does not know yet where others see it; we do.
+            // The peer does not know its external address yet, so use the observed one.
             peer.addr.set_ip(remote);
         }
         let lower = self.config.node < peer.node;
         if let Some(old) = self.links.remove(&peer.node) {
-            // Of the same process: the lower ordinal chose the new connection.
+            // The old link is to the same incarnation: the lower ordinal has chosen the new connection.
             close(&old.connection, CloseCode::Duplicate, "replaced");
             self.tell_down(&old, "replaced by a new connection".to_owned());
         }
@@ -296,14 +298,14 @@ impl<H: Handler> State<H> {
         self.survives(failure)
     }
 
-    /// The connection of a link ended, by us, by the peer or by the line.
+    /// Handles the end of a link's connection, whether it was closed by either side or lost.
     fn handle_ended(&mut self, link: &Arc<Link>, error: ConnectionError, now: Instant) -> Result<(), RunError> {
         if let Some(fault) = link.fault() {
             self.context.shared.refusals.count(RefusalReason::Malformed);
             self.handle_closed(link, fault, now);
             return Ok(());
         }
-        // A line that went dead refused nobody.
+        // A timeout is not counted as a refusal.
         let late = matches!(error, ConnectionError::TimedOut);
         let mut failure = Failure::from(error);
         failure.refusal.take_if(|_| late);
@@ -311,7 +313,7 @@ impl<H: Handler> State<H> {
         self.survives(failure)
     }
 
-    /// Counts a refusal, and ends the run when it says that another process is this node.
+    /// Counts the failure's refusal, if any, and returns an error if another process holds this node's ordinal.
     fn survives(&self, failure: Failure) -> Result<(), RunError> {
         if let Some(reason) = failure.refusal {
             self.context.shared.refusals.count(reason);
@@ -340,7 +342,7 @@ impl<H: Handler> State<H> {
                 self.handle_closed(&link, REASON, now);
             }
         }
-        // Whoever asked may have stopped waiting.
+        // The caller may have stopped waiting.
         let _ = done.send(rotated);
     }
 
@@ -374,17 +376,17 @@ impl<H: Handler> State<H> {
             leaving.waiting.push(done);
             self.membership.handle_leave(now);
         } else {
-            // Long done.
+            // The node has already left.
             let _ = done.send(());
         }
     }
 
-    /// Without an address of our own we take the one a peer on another machine sees.
+    /// Adopts the address that a peer on another machine observes, if none was configured.
     fn learn_address(&mut self, you: SocketAddr, now: Instant) {
         let guessed = self.config.advertise.is_none() && self.config.listen.ip().is_unspecified();
         let local = self.membership.identity().addr.ip().is_loopback();
         if guessed && local && !you.ip().is_loopback() {
-            tracing::info!(address = %you.ip(), "peers see this node at");
+            tracing::info!(address = %you.ip(), "advertising the address that peers observe");
             self.membership.handle_address(you.ip(), now);
             self.dialling.seeds.handle_ourselves(self.membership.identity().addr);
         }

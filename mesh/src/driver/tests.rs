@@ -1,6 +1,6 @@
-//! A peer that holds the cluster key and misbehaves: what it sends closes its connection and nothing else.
+//! Tests with a misbehaving peer that holds the cluster key. Invalid input must affect only that peer's connection.
 //!
-//! Invariants: each case speaks QUIC by hand against a real driver on the same runtime.
+//! Each test drives a raw QUIC connection against a real driver on the same runtime.
 
 use bytes::BytesMut;
 use quinn::{Connection, ConnectionError, Endpoint, SendStream};
@@ -36,7 +36,7 @@ fn identity(node: u16) -> Identity {
     Identity { node: NodeId(node), generation: 1, edition: 0, draining: false, addr, name: "evil".into() }
 }
 
-/// Node 5, running, and a connection to it from an endpoint with the certificate of node 9.
+/// A running node 5, and a connection to it from an endpoint with the certificate of node 9.
 struct Case {
     mesh: Mesh,
     connection: Connection,
@@ -54,7 +54,7 @@ impl Case {
         Case { mesh, connection, _endpoint: endpoint, stop }
     }
 
-    /// Greets as `node` and returns our control stream.
+    /// Sends a hello as `node` and returns the control stream.
     async fn greet(&self, node: u16) -> SendStream {
         let hello = Hello::new(identity(node), self.mesh.address()).encode();
         self.say(&frame(Kind::Hello, &hello)).await
@@ -67,7 +67,7 @@ impl Case {
         stream
     }
 
-    /// The code the driver closed the connection with; the driver itself must still be there.
+    /// Waits for the connection to close and returns its code. The driver must still be running.
     async fn closed(self) -> Option<u64> {
         let error = self.connection.closed().await;
         assert!(!self.mesh.inputs.is_closed());

@@ -14,7 +14,7 @@ const FRAGMENT_BYTES: usize = 256 << 10;
 pub(super) fn split(mut frame: Bytes) -> impl Iterator<Item = (Bytes, u32)> {
     std::iter::from_fn(move || {
         let fragment = frame.split_to(frame.len().min(FRAGMENT_BYTES));
-        // `MAX_MESSAGE` fits.
+        // The length is at most `MAX_MESSAGE`, which fits in a `u32`.
         (!fragment.is_empty()).then(|| (fragment, u32::try_from(frame.len()).unwrap_or(u32::MAX)))
     })
 }

@@ -1,6 +1,7 @@
-//! How SWIM's packets are laid out, on top of the identities of `wire::control`.
+//! The encoding of SWIM packets, built on the identity encoding of `wire::control`.
 //!
-//! Invariants: total; never writes beyond the room the packet has (foca then ends the packet before that member).
+//! Decoding never panics. Encoding never writes beyond the packet's capacity; foca then ends the packet before that
+//! member.
 //!
 //! ```text
 //! header  source identity | incarnation u16 | target identity | message u8 | (identity | )? probe u8 ?

@@ -1,8 +1,8 @@
-//! Who a member is, for SWIM: the ordinal is its address, the process start decides between two that claim it.
+//! A member's SWIM identity. The ordinal serves as its address, and the higher generation wins a conflict.
 //!
-//! Invariants: equality is (node, generation, edition) only, so nodes that learned a different address of the same process
-//! still agree on who it is; whatever a process changes about itself (address, draining, coming back after having been
-//! declared down) it announces under the next edition, which wins over all earlier ones.
+//! Equality compares only node, generation and edition, so nodes that learned different addresses for a process still
+//! agree on its identity. A process announces every change (a new address, draining, rejoining after being declared
+//! down) under its next edition, which supersedes all earlier ones.
 
 use std::{net::SocketAddr, sync::Arc};
 
@@ -11,30 +11,30 @@ use crate::{
     view::{Member, MemberState},
 };
 
-/// One process of the cluster as it travels in gossip.
+/// One incarnation of a node, as encoded in gossip.
 #[derive(Clone, Debug)]
 pub(crate) struct Identity {
-    /// Its ordinal.
+    /// The node's ordinal.
     pub(crate) node: NodeId,
-    /// Its process start.
+    /// Identifies the incarnation; it increases with every restart.
     pub(crate) generation: u64,
-    /// How often this process has re-introduced itself.
+    /// The number of times this incarnation has re-announced itself.
     pub(crate) edition: u16,
-    /// It is going and owns no slots.
+    /// The node is draining and owns no slots.
     pub(crate) draining: bool,
-    /// Where its mesh listens.
+    /// The node's mesh address.
     pub(crate) addr: SocketAddr,
-    /// Its name for people.
+    /// The node's human-readable name.
     pub(crate) name: Arc<str>,
 }
 
 impl Identity {
-    /// The same process, newly introduced.
+    /// The same incarnation with the next edition.
     pub(crate) fn next_edition(&self) -> Identity {
         Identity { edition: self.edition.saturating_add(1), ..self.clone() }
     }
 
-    /// As the gateway sees it.
+    /// Converts the identity to a public [`Member`] in the given state.
     pub(crate) fn to_member(&self, state: MemberState) -> Member {
         let left = self.draining && state == MemberState::Down;
         Member {

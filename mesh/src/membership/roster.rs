@@ -1,8 +1,10 @@
-//! From foca's list to published views: who owns slots, who is outside, and when a change has settled.
+//! Turns foca's member list into published views, debouncing changes.
 //!
-//! Invariants: a view is published only if something in it changed, one settle time after the last change, at the latest
-//! [`MAX_UNSETTLED`] settle times after the first; a node leaves the ring when it is down or draining, never when it is
-//! only suspected (`mesh.md` 3a); the table is rebuilt only when the set of owners changed.
+//! Invariants:
+//! - A view is published only if it changed: one settle time after the last change, but at most [`MAX_UNSETTLED`]
+//!   settle times after the first.
+//! - A node leaves the ring when it is down or draining, never when it is only suspected.
+//! - The table is rebuilt only when the set of owners has changed.
 
 use std::{
     sync::Arc,
@@ -14,20 +16,20 @@ use foca::{Member as Record, State};
 use super::Identity;
 use crate::{Member, MemberState, NodeId, Table, View};
 
-/// Publication is put off by further changes for at most this many settle times.
+/// Further changes delay a view by at most this many settle times.
 const MAX_UNSETTLED: u32 = 5;
 
-/// The published view and what waits to change it.
+/// The published view and the debounce state of pending changes.
 #[derive(Debug)]
 pub(super) struct Roster {
     view: Arc<View>,
     settle: Duration,
-    /// First and last change that is not published yet.
+    /// The times of the first and the last unpublished change.
     unsettled: Option<(Instant, Instant)>,
 }
 
 impl Roster {
-    /// Ourselves alone.
+    /// A roster that contains only this node.
     pub(super) fn new(me: &Identity, settle: Duration) -> Roster {
         let (members, outside) = split(me, std::iter::empty());
         let table = Arc::new(Table::build(&owners(&members)));
@@ -38,7 +40,7 @@ impl Roster {
         self.view.clone()
     }
 
-    /// Something changed.
+    /// Records a membership change at `now`.
     pub(super) fn touch(&mut self, now: Instant) {
         let (first, _) = self.unsettled.unwrap_or((now, now));
         self.unsettled = Some((first, now));
@@ -54,7 +56,7 @@ impl Roster {
         members != self.view.members || outside != self.view.outside
     }
 
-    /// The changes have settled: a new view, if one is due.
+    /// Ends the debounce period, and returns a new view if the membership differs from the published one.
     pub(super) fn settle<'a>(
         &mut self,
         me: &Identity,
@@ -77,7 +79,7 @@ fn owners(members: &[Member]) -> Vec<NodeId> {
     members.iter().map(|member| member.node).collect()
 }
 
-/// Members that own slots, and the others.
+/// Splits all members into those that own slots and the others.
 fn split<'a>(me: &Identity, records: impl Iterator<Item = &'a Record<Identity>>) -> (Vec<Member>, Vec<Member>) {
     let others = records.filter(|record| record.id().node != me.node);
     let mut all: Vec<Member> = others.map(|record| record.id().to_member(state(record))).collect();

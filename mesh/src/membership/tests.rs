@@ -1,12 +1,14 @@
-//! A cluster in virtual time: real membership, dial policy and seeds of every node, a network that misbehaves, one seed.
+//! A deterministic cluster simulator in virtual time, with the real membership, dial policy and seed schedule on every
+//! node.
 //!
-//! A node is wired as the driver wires it ([`node`]); the network ([`net`]) loses, delays, repeats and reorders datagrams,
-//! cuts pairs in one or both directions and lets processes stop and go on. Streams (rosters, handshakes) are reliable and
-//! pay for loss with time; a link whose path is blocked for the idle timeout is closed at both ends.
+//! A [`node`] is wired as in the driver. The network ([`net`]) loses, delays, duplicates and reorders datagrams, blocks
+//! pairs in one or both directions, and pauses processes. Streams (rosters and handshakes) are reliable, so loss only
+//! delays them. A link whose path is blocked for the idle timeout is closed at both ends.
 //!
-//! Invariants: nothing reads a clock or a random source but [`World`], so equal seeds give equal traces ([`World::trace`]);
-//! what is on its way to a process never reaches a later process of the same ordinal; a stopped process finds everything
-//! it missed waiting for it, in order, when it goes on.
+//! Invariants:
+//! - Only [`World`] provides time and randomness, so equal seeds give equal traces ([`World::trace`]).
+//! - A message sent to one incarnation never reaches a later incarnation of the same node.
+//! - A paused process receives everything that it missed, in order, when it resumes.
 
 mod command;
 mod figures;
@@ -32,23 +34,23 @@ use crate::{
     rng::SplitMix,
 };
 
-/// One process of a node; never used twice.
+/// A unique id of one process; it is never reused.
 type Life = u64;
 
-/// Something that happens to a process.
+/// The kind of an event that is delivered to a process.
 #[derive(Debug)]
 enum What {
-    /// Its timers may be due.
+    /// The process's timers may be due.
     Wake,
     /// A gossip packet.
     Packet(Bytes),
-    /// A roster of another process, which wants ours if it is a question.
+    /// A roster from another process, which expects the local roster in reply if `is_request` is set.
     Roster { from: (u16, Life), body: Bytes, asked_at: Instant, question: bool },
-    /// What it dialled at `at` would have answered by now.
+    /// A dial of `addr` has completed or timed out.
     Greeting { node: Option<u16>, addr: SocketAddr, in_time: bool },
-    /// The link to that process was closed by the other side.
+    /// The peer closed its link to this process.
     Closed { peer: (u16, Life) },
-    /// The link to that process was silent since then for the idle timeout, if the path is still blocked.
+    /// The link's idle timeout has expired. The link closes if its path has been blocked continuously from `since`.
     Idle { peer: (u16, Life), since: Option<Instant> },
 }
 
@@ -79,17 +81,17 @@ impl PartialOrd for Event {
     }
 }
 
-/// A node came to think that a process is gone.
+/// A record that node `by` declared node `of` down.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Death {
     pub(super) at: Instant,
     pub(super) of: u16,
     pub(super) by: u16,
-    /// The process was there.
+    /// The process was in fact alive.
     pub(super) of_a_live_one: bool,
 }
 
-/// What all nodes sent.
+/// The total traffic sent by all nodes.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Traffic {
     pub(super) packets: u64,
@@ -111,18 +113,18 @@ impl Traffic {
     }
 }
 
-/// The cluster. See the module.
+/// The simulated cluster: its nodes, network, clock and event queue.
 pub(super) struct World {
     pub(super) now: Instant,
     pub(super) nodes: BTreeMap<u16, Node>,
     pub(super) net: Net,
     pub(super) deaths: Vec<Death>,
     pub(super) traffic: Traffic,
-    /// Processes that heard that they had been declared down.
+    /// Nodes that learned that they had been declared down.
     pub(super) renewals: Vec<u16>,
-    /// Processes that gave up because they seemed to be started twice.
+    /// Nodes that stopped because they appeared to be started twice.
     pub(super) gave_up: Vec<u16>,
-    /// Views that cannot be: a node twice in one, or a process that was replaced.
+    /// Descriptions of invalid views: a node listed twice, or a replaced incarnation.
     pub(super) odd: Vec<String>,
     timings: Timings,
     start: Instant,
@@ -134,7 +136,7 @@ pub(super) struct World {
 }
 
 impl World {
-    /// Nobody yet; a network without faults but with this loss.
+    /// A world without nodes, whose network has this packet loss and no other fault.
     pub(super) fn empty(loss_percent: u64, seed: u64) -> World {
         let now = crate::clock::now();
         World {
@@ -165,12 +167,12 @@ impl World {
         world
     }
 
-    /// A process starts at its node's usual address.
+    /// Starts a process at its node's default address.
     pub(super) fn start(&mut self, node: u16, generation: u64) {
         self.start_at(node, generation, address(node));
     }
 
-    /// A process starts, with the first three ordinals as its seeds.
+    /// Starts a process with the first three ordinals as its seeds.
     pub(super) fn start_at(&mut self, node: u16, generation: u64, addr: SocketAddr) {
         let name = format!("gw-{node}").into();
         let me = Identity { node: NodeId(node), generation, edition: 0, draining: false, addr, name };
@@ -181,7 +183,7 @@ impl World {
         self.perform(node);
     }
 
-    /// A process is gone, without a word; its peers' links are silent from now on.
+    /// Crashes a process. Its peers receive nothing more on their links to it.
     pub(super) fn kill(&mut self, node: u16) {
         let Some(dead) = self.nodes.remove(&node) else { return };
         self.net.paused.remove(&node);
@@ -194,13 +196,13 @@ impl World {
         }
     }
 
-    /// The process stops and goes on after `length`.
+    /// Pauses a process for `length`.
     pub(super) fn pause(&mut self, node: u16, length: Duration) {
         self.net.paused.insert(node, self.now + length);
         self.watch_links();
     }
 
-    /// Looks at all links again after a change of [`World::net`]: those whose path is blocked will be closed.
+    /// Starts the idle timeout of newly blocked links. Call it after changing [`World::net`].
     pub(super) fn watch_links(&mut self) {
         let (now, idle) = (self.now, self.timings.idle);
         let mut blocked = BTreeMap::new();
@@ -224,7 +226,7 @@ impl World {
         }
     }
 
-    /// Changes the membership of a process from outside, as its gateway does.
+    /// Applies `change` to a node's membership, as the gateway would.
     pub(super) fn tell(&mut self, node: u16, change: impl FnOnce(&mut Membership, Instant)) {
         let now = self.now;
         if let Some(value) = self.nodes.get_mut(&node) {
@@ -234,13 +236,13 @@ impl World {
         self.perform(node);
     }
 
-    /// Runs for this long.
+    /// Advances the simulation by `length`.
     pub(super) fn pass(&mut self, length: Duration) {
         let end = self.now + length;
         while self.step(end) {}
     }
 
-    /// Runs until `limit` has passed or `done`, which is asked every 10 ms; says after how long it was done.
+    /// Runs until `done`, which is checked every 10 ms, and returns the elapsed time; `None` if `limit` passes first.
     pub(super) fn wait(&mut self, limit: Duration, mut done: impl FnMut(&World) -> bool) -> Option<Duration> {
         let begin = self.now;
         while self.now < begin + limit {
@@ -252,17 +254,17 @@ impl World {
         done(self).then(|| self.now - begin)
     }
 
-    /// A number that two runs share only if the same happened in both.
+    /// A hash of all events so far.
     pub(super) fn trace(&self) -> u64 {
         self.trace
     }
 
-    /// Who owns slots, as `node` sees it.
+    /// The slot owners in the view of `node`.
     pub(super) fn owners(&self, node: u16) -> Vec<u16> {
         self.nodes[&node].membership.view().members.iter().map(|member| member.node.0).collect()
     }
 
-    /// Whether everyone's published view has exactly these owners.
+    /// Whether every node's published view has exactly these owners.
     pub(super) fn agree(&self, owners: &[u16]) -> bool {
         self.nodes.values().all(|node| {
             let view = node.membership.view();
@@ -271,7 +273,7 @@ impl World {
         })
     }
 
-    /// Whether everyone's view is exactly the processes that run.
+    /// Whether every node's view contains exactly the running processes.
     pub(super) fn is_whole(&self) -> bool {
         let running = || self.nodes.values().map(|node| node.membership.identity());
         self.nodes.values().all(|node| {
@@ -281,7 +283,7 @@ impl World {
         })
     }
 
-    /// What is due next, up to `limit`; `false` when that is reached.
+    /// Handles the next event before `limit`; `false` if there is none.
     fn step(&mut self, limit: Instant) -> bool {
         match self.events.peek() {
             Some(Reverse(event)) if event.at < limit => {}
@@ -301,7 +303,7 @@ impl World {
             Some(_) => {
                 self.net.paused.remove(&node);
                 self.watch_links();
-                // Its timers are late and may be looked at before anything that waits in its socket.
+                // A resumed process may run its late timers before it reads its socket.
                 self.handle(node, What::Wake);
                 self.handle(node, event.what);
             }
@@ -316,7 +318,7 @@ impl World {
         let Some(value) = self.nodes.get_mut(&node) else { return };
         match what {
             What::Wake => value.wake(now),
-            // A packet that is not understood changes nothing.
+            // An invalid packet changes nothing.
             What::Packet(packet) => drop(value.membership.handle_packet(&packet, now)),
             What::Roster { from, body, asked_at, question } => {
                 let ours = value.handle_roster(body, question, now);
@@ -338,7 +340,7 @@ impl World {
         self.perform(node);
     }
 
-    /// What the driver's loop does before it sleeps.
+    /// Performs a node's pending work, as the driver's loop does before it sleeps.
     fn perform(&mut self, node: u16) {
         while let Some(output) = self.nodes.get_mut(&node).and_then(|value| value.membership.poll_output()) {
             self.perform_output(node, output);
@@ -411,14 +413,14 @@ impl World {
 
     fn dial(&mut self, from: u16, node: Option<NodeId>, addr: SocketAddr) {
         self.traffic.dials += 1;
-        // The handshake and the greeting: two round trips.
+        // The TLS handshake and the hello exchange take two round trips.
         let delay = self.net.stream(0, &mut self.rng) * 2 + self.net.stream(2_000, &mut self.rng) * 2;
         let in_time = delay < self.timings.dial_timeout;
         let delay = delay.min(self.timings.dial_timeout);
         self.push_to(from, delay, What::Greeting { node: node.map(|node| node.0), addr, in_time });
     }
 
-    /// A dial is over: a link at both ends, or nothing.
+    /// Completes a dial: either both ends get a link or neither does.
     fn greeting(&mut self, dialler: u16, target: Option<u16>, addr: SocketAddr, in_time: bool) {
         let now = self.now;
         let listening =
@@ -442,7 +444,7 @@ impl World {
         }
     }
 
-    /// Both decide as the driver does; the lower ordinal's word counts.
+    /// Links two nodes if both accept the connection, deciding as the driver does.
     fn link(&mut self, one: u16, other: u16) -> bool {
         let now = self.now;
         let verdict = |me: u16, peer: u16| {
@@ -471,7 +473,8 @@ impl World {
         true
     }
 
-    /// One of them has a link to an earlier process of the other. That one is gone: asked, it is silent, and makes place.
+    /// Handles a link to an earlier incarnation of the other node. That process is dead, so its probe fails and the
+    /// dial completes later.
     fn ask_earlier(&mut self, dialler: u16, there: u16) -> bool {
         for (me, peer) in [(dialler, there), (there, dialler)] {
             let (now, life) = (self.now, self.nodes[&peer].life);
@@ -513,18 +516,18 @@ impl World {
     }
 }
 
-/// Where a node usually listens.
+/// A node's default address.
 pub(super) fn address(node: u16) -> SocketAddr {
     let [high, low] = node.to_be_bytes();
     SocketAddr::from(([10, 0, high, low], 7946))
 }
 
-/// Everyone up to `count`.
+/// The ordinals below `count`.
 pub(super) fn everyone(count: u16) -> Vec<u16> {
     (0..count).collect()
 }
 
-/// A set of nodes on one side of a cut.
+/// The nodes on one side of a partition.
 pub(super) type Side = BTreeSet<u16>;
 
 pub(super) fn seconds(count: u64) -> Duration {

@@ -1,7 +1,7 @@
-//! foca's timers, with a brake: while our own clock runs late, timers that judge others wait.
+//! The queue of foca's timers. It postpones failure detection while the local process is lagging.
 //!
-//! Invariants: every timer that was pushed is popped once, in order of due time, never early; after a lag beyond the limit
-//! no probe is concluded and no suspect declared down until the pause is over (`mesh.md` 2.1, point 2).
+//! Every pushed timer is popped once, in order of due time and never early. After a lag above the limit, no probe is
+//! concluded and no suspect is declared down until the pause has ended.
 
 use std::{
     cmp::{Ordering, Reverse},
@@ -13,14 +13,14 @@ use foca::Timer;
 
 use super::Identity;
 
-/// The heap and the brake.
+/// A timer heap that pauses failure detection after a lag.
 #[derive(Debug)]
 pub(super) struct Timers {
     heap: BinaryHeap<Reverse<Entry>>,
     pushed: u64,
     lag_limit: Duration,
     pause: Duration,
-    /// Until when we do not judge, and the lag that said so.
+    /// The end of the current pause in failure detection, and the lag that caused it.
     brake: Option<(Instant, Duration)>,
 }
 
@@ -77,7 +77,7 @@ impl Timers {
         self.heap.peek().map(|Reverse(entry)| entry.due)
     }
 
-    /// The lag that put the brake on, while it is on.
+    /// The lag that paused failure detection, while the pause lasts.
     pub(super) fn lag(&self, now: Instant) -> Option<Duration> {
         self.brake.and_then(|(until, lag)| (until > now).then_some(lag))
     }

@@ -1,7 +1,7 @@
-//! What the pipes of a link may have on the way, and how many there may be.
+//! Limits on the number of pipes per link and on their unacknowledged bytes.
 //!
-//! Invariants: bytes are owed from before they are written until the peer said that it took them; what a pipe owes beyond
-//! [`FREE`] is held of the budget of its use; a pipe that is dropped gives back what it held.
+//! Bytes are owed from before they are written until the peer acknowledges them. Whatever a pipe owes beyond [`FREE`]
+//! is reserved from the budget of its use. A dropped pipe releases its reservation.
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
@@ -9,19 +9,19 @@ use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore};
 
 use super::{FREE, PipeUse, WINDOW};
 
-/// Pipes of each use that a node may open to another: those that are questions, most of which wait, and those that last.
+/// The number of pipes of each use that a node may open to one peer. Most brief pipes are waiting long-polls.
 const BRIEF: usize = 2_048;
 const LASTING: usize = 1_024;
 /// Pipes a peer may have open.
 pub(crate) const PIPES: usize = BRIEF + LASTING;
-/// Bytes that all pipes of one use may owe beyond what is free.
+/// The bytes that all pipes of one use may owe, beyond their free allowance.
 const BUDGET: usize = 1 << 20;
-/// Bytes that pipes may have on the way at worst, in one direction of one link.
+/// The most bytes that pipes can have in flight in one direction of a link.
 pub(crate) const WORST: usize = 2 * BUDGET + PIPES * FREE;
 
 const _: () = assert!(BUDGET >= 16 * WINDOW, "one pipe is a small part of the budget");
 
-/// The pipes of one link, our side of it.
+/// The local pipe limits of one link, for each use.
 #[derive(Debug)]
 pub(crate) struct Pipes {
     places: [Arc<Semaphore>; 2],
@@ -36,18 +36,18 @@ impl Default for Pipes {
 }
 
 impl Pipes {
-    /// Room for one more that we open.
+    /// A permit to open one more pipe; `None` at the limit.
     pub(super) fn place(&self, what: PipeUse) -> Option<OwnedSemaphorePermit> {
         self.places[what as usize].clone().try_acquire_owned().ok()
     }
 
-    /// What its bytes are held of.
+    /// The byte budget shared by the pipes of this use.
     pub(super) fn budget(&self, what: PipeUse) -> Arc<Semaphore> {
         self.budgets[what as usize].clone()
     }
 }
 
-/// What one pipe owes.
+/// The unacknowledged bytes of one pipe, and its reservation from the budget.
 #[derive(Debug)]
 pub(super) struct Account {
     budget: Arc<Semaphore>,
@@ -66,7 +66,7 @@ impl Account {
         Account { budget, debt: Mutex::default(), settled: Notify::new() }
     }
 
-    /// Waits until so many more bytes may be on the way; they count as such then.
+    /// Waits until the window and the budget allow `bytes` more in flight, then counts them.
     pub(super) async fn owe(&self, bytes: usize) {
         while self.debt().owed + bytes > WINDOW {
             self.settled.notified().await;
@@ -83,7 +83,7 @@ impl Account {
         debt.give_back();
     }
 
-    /// The peer took bytes: as many as its frame says. False if that is nonsense.
+    /// Applies the body of an acknowledgement frame. Returns `false` if it is malformed, zero, or more than is owed.
     pub(super) fn settle(&self, body: &[u8]) -> bool {
         let Some(bytes) = body.try_into().ok().map(u32::from_be_bytes).and_then(|bytes| usize::try_from(bytes).ok())
         else {
@@ -111,13 +111,13 @@ impl Debt {
         self.held.as_ref().map_or(0, OwnedSemaphorePermit::num_permits)
     }
 
-    /// What has to be held besides if so many more bytes are owed. At most a window.
+    /// The additional reservation needed to owe `bytes` more; at most one window.
     fn lacking(&self, bytes: usize) -> u32 {
         let due = (self.owed + bytes).saturating_sub(FREE);
         u32::try_from(due.saturating_sub(self.held())).unwrap_or(u32::MAX)
     }
 
-    /// Gives back what is held and not due.
+    /// Releases the part of the reservation that is no longer needed.
     fn give_back(&mut self) {
         let surplus = self.held().saturating_sub(self.owed.saturating_sub(FREE));
         if let Some(held) = &mut self.held {
@@ -148,7 +148,7 @@ mod tests {
         let budget = Arc::new(Semaphore::new(BUDGET));
         let account = Account::new(budget.clone());
         assert!(is_ready(pin!(account.owe(FREE))));
-        assert_eq!(budget.available_permits(), BUDGET, "what is free is free");
+        assert_eq!(budget.available_permits(), BUDGET, "the free allowance uses no budget");
         assert!(is_ready(pin!(account.owe(WINDOW - FREE))));
         assert_eq!(budget.available_permits(), BUDGET - (WINDOW - FREE));
         let mut next = pin!(account.owe(1));

@@ -1,6 +1,6 @@
-//! Where the bytes of a lane belong and what they are for, read without decoding the rest.
+//! Routes a lane message by inspecting its header, without decoding a room frame.
 //!
-//! Invariants: as in `message`: total, and nothing is allocated for bytes that are not there.
+//! As in `message`, decoding never panics and allocates no more than the size of its input.
 
 use bytes::Bytes;
 
@@ -11,7 +11,7 @@ use super::{
 };
 use crate::room::RoomKey;
 
-/// What one application frame is, by its first byte.
+/// The kind of a lane message, given by its first byte.
 pub(super) enum LaneKind {
     Frame,
     Control,
@@ -30,19 +30,19 @@ impl LaneKind {
     }
 }
 
-/// Why a peer sent a room's frame here, read without decoding the rest.
+/// The reason why a peer sent a room frame to this node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Purpose {
-    /// To be stamped: this node is taken for the owner.
+    /// The sender considers this node the owner, which assigns the offset.
     Publish,
-    /// To be kept: this node is the replica.
+    /// This node is the replica and must store the frame.
     Keep,
-    /// To be shown: this node has members.
+    /// This node has members of the room and must deliver the frame.
     Show,
 }
 
 impl Purpose {
-    /// `None` = it is no frame of a room.
+    /// Reads the purpose from a frame's header; `None` if the bytes are not a room frame.
     pub fn peek(bytes: &[u8]) -> Option<Purpose> {
         match (LaneKind::of(bytes).ok()?, bytes.get(12..16)?) {
             (LaneKind::Frame, [0, 0, 0, 0]) => Some(Purpose::Publish),
@@ -53,7 +53,7 @@ impl Purpose {
     }
 }
 
-/// Where the bytes of one application frame belong, read without decoding the rest.
+/// The shards that must handle a lane message.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Address {
     /// The shard of this slot handles it.

@@ -1,7 +1,7 @@
-//! Bodies the links themselves exchange: identities, hello, and lists of members; laid by hand, big-endian.
+//! The link's own messages: identities, the hello and rosters. They are encoded by hand, big-endian.
 //!
-//! Invariants: total decoders; what a count or length claims is never allocated beyond the bytes that are there; golden
-//! bytes below freeze the layout.
+//! Decoders never panic, and never allocate more than the input size for a claimed count or length. Golden tests freeze
+//! the layout.
 //!
 //! ```text
 //! address   family u8 (4 | 6) | port u16 | ip
@@ -21,39 +21,39 @@ use foca::{Member, State};
 
 use crate::{LANES, NodeId, SLOTS, config::MAX_NAME, membership::Identity, wire::header::FrameError};
 
-/// Oldest protocol of links this build speaks.
+/// The oldest link protocol version that this build supports.
 pub(crate) const PROTOCOL_OLDEST: u16 = 1;
-/// Newest protocol of links this build speaks; a pair uses the newest both know.
+/// The newest link protocol version that this build supports. Two nodes use the newest common version.
 pub(crate) const PROTOCOL_NEWEST: u16 = 1;
-/// Largest hello.
+/// The maximum size of an encoded hello.
 pub(crate) const MAX_HELLO: usize = 1024;
-/// Largest roster; a thousand members need a tenth of it.
+/// The maximum size of an encoded roster; a thousand members need a tenth of it.
 pub(crate) const MAX_ROSTER: usize = 1 << 20;
 
 const DRAINING: u8 = 1;
 
-/// What each side says first on a connection.
+/// The first message that each side sends on a connection.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Hello {
-    /// Oldest and newest protocol it speaks.
+    /// The oldest and newest protocol versions that the sender supports.
     pub(crate) protocol: (u16, u16),
-    /// Its number of slots; must be ours.
+    /// The sender's slot count, which must match the receiver's.
     pub(crate) slots: u16,
-    /// Its number of room lanes; must be ours.
+    /// The sender's lane count, which must match the receiver's.
     pub(crate) lanes: u8,
-    /// Where it sees the receiver of this hello.
+    /// The receiver's address as the sender observes it.
     pub(crate) you: SocketAddr,
-    /// Who it is.
+    /// The sender's identity.
     pub(crate) identity: Identity,
 }
 
 impl Hello {
-    /// Our hello to the peer at `you`.
+    /// The local hello for a peer at the address `observed`.
     pub(crate) fn new(identity: Identity, you: SocketAddr) -> Hello {
         Hello { protocol: (PROTOCOL_OLDEST, PROTOCOL_NEWEST), slots: SLOTS, lanes: LANES, you, identity }
     }
 
-    /// Why this peer cannot talk with us, if so.
+    /// The reason why the sender is incompatible with this node, if it is.
     pub(crate) fn incompatibility(&self) -> Option<String> {
         let (oldest, newest) = self.protocol;
         if oldest > PROTOCOL_NEWEST || newest < PROTOCOL_OLDEST {
@@ -87,21 +87,21 @@ impl Hello {
     }
 }
 
-/// A body ended early, or the buffer to write has no room.
+/// An error in encoding or decoding a membership message.
 #[derive(Debug, thiserror::Error, PartialEq, Eq)]
 pub(crate) enum CodecError {
     /// Not enough bytes to read.
-    #[error("ends early")]
+    #[error("message is truncated")]
     Truncated,
     /// A value outside its range.
     #[error("value out of range")]
     Invalid,
     /// The packet is full.
-    #[error("no room")]
+    #[error("packet is full")]
     Full,
 }
 
-/// Most bytes an identity takes.
+/// The maximum size of an encoded identity.
 pub(crate) const MAX_IDENTITY: usize = 2 + 8 + 2 + 1 + 19 + 1 + MAX_NAME;
 
 pub(crate) fn put_identity(buf: &mut impl BufMut, identity: &Identity) {

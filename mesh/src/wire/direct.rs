@@ -1,7 +1,7 @@
-//! An event for one socket of another node, which its id names: it belongs to no room's order, so it passes no slot.
+//! An event addressed to one socket on another node. It is not ordered with any room, so it bypasses the slots.
 //!
-//! Invariants: as `message`: the first byte names the kind, the layout is never changed, the decoder is total and allocates no
-//! more than the bytes it was given. Layout, big-endian:
+//! As in `message`, the first byte is the kind, the layout never changes, and the decoder never panics or allocates
+//! more than the size of its input. Layout, big-endian:
 //!
 //! ```text
 //! kind u8 | version u8 | shard u8 | except count u8 | room len u16 | room | (except len u16, except)* | payload …to the end
@@ -13,34 +13,34 @@ use bytestring::ByteString;
 use super::message::DecodeError;
 use crate::room::RoomKey;
 
-/// First byte.
+/// The kind byte of a direct event.
 const KIND: u8 = 0x22;
 /// Version of the layout.
 const VERSION: u8 = 1;
 /// Bytes before the variable parts.
 const HEADER: usize = 6;
 
-/// See the module.
+/// An event for one socket on another node.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Direct {
-    /// The shard of its node that has the socket.
+    /// The shard that has the socket, on the receiving node.
     pub shard: u8,
     /// Namespace and id of the socket.
     pub room: RoomKey,
-    /// It is not for this socket if it is one of these, or in one of these rooms. At most 255.
+    /// Socket ids and rooms to exclude, at most 255. The event is dropped if the socket matches any of them.
     pub except: Vec<ByteString>,
-    /// What members of a room would receive.
+    /// The encoded packet, in the same form as a room frame's payload.
     pub payload: Bytes,
 }
 
 impl Direct {
-    /// Whether a message of a lane is one of these.
+    /// Whether a lane message is a direct event.
     pub fn is(bytes: &[u8]) -> bool {
         bytes.first() == Some(&KIND)
     }
 
-    /// The bytes for a lane. Names longer than their length fields are cut off by the edge's limits long before; here they
-    /// are clamped so that encoding is total.
+    /// Encodes the event for a lane. Names too long for their length fields are truncated so that encoding cannot fail;
+    /// the gateway's limits reject them earlier.
     pub fn encode(&self) -> Bytes {
         let except = &self.except[..self.except.len().min(usize::from(u8::MAX))];
         let names: usize = except.iter().map(|name| 2 + name.len()).sum();
@@ -53,10 +53,10 @@ impl Direct {
         out.freeze()
     }
 
-    /// Reads `encode`'s bytes back; names and payload are slices of `bytes`.
+    /// Decodes an event. Its names and payload are slices of `bytes`.
     ///
     /// # Errors
-    /// They are not such bytes.
+    /// The bytes are truncated or malformed, or have another kind or version.
     pub fn decode(mut bytes: Bytes) -> Result<Direct, DecodeError> {
         if bytes.len() < HEADER {
             return Err(DecodeError::Truncated);

@@ -1,20 +1,20 @@
-//! Why a message cannot be read.
+//! The error of decoding a mesh message.
 //!
-//! Invariant: what only a later build would understand is told apart from what nobody would have sent.
+//! It distinguishes messages from a newer version from malformed ones.
 
-/// Why bytes are not a message of ours. The frame is dropped and counted; no state was touched.
+/// A message could not be decoded. The frame is dropped and counted, and no state changes.
 #[derive(Debug, thiserror::Error, PartialEq, Eq)]
 pub enum DecodeError {
     /// Fewer bytes than the layout needs.
     #[error("message ends early")]
     Truncated,
-    /// The first byte names nothing we know.
+    /// The first byte is not a known message kind.
     #[error("unknown message kind {0:#04x}")]
     UnknownKind(u8),
-    /// A later layout than this build reads.
+    /// The layout version is newer than this build supports.
     #[error("unknown frame version {0}")]
     UnknownVersion(u8),
-    /// A control message, or a word in one, that only a later build knows.
+    /// A control message, or an enum variant inside one, that only a newer version knows.
     #[error("unknown control message")]
     UnknownControl,
     /// A name is not UTF-8 or a room key has no separator.
@@ -26,7 +26,7 @@ pub enum DecodeError {
 }
 
 impl DecodeError {
-    /// Whether a later build may have meant something by it: then it is skipped, and no sign of a defect.
+    /// Whether the message may be valid in a newer version. Such a message is skipped and does not indicate a bug.
     pub fn is_newer(&self) -> bool {
         match self {
             DecodeError::UnknownKind(_) | DecodeError::UnknownVersion(_) | DecodeError::UnknownControl => true,

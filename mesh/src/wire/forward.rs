@@ -1,36 +1,38 @@
-//! What the two ends of a forwarded client request say to each other, besides the bytes they carry.
+//! The messages that frame a client request forwarded through a pipe to the node that has the session.
 //!
-//! Invariants: as in `message`: bodies never change, decoding is total and bounded. The opener of the pipe says an [`Errand`]
-//! as its head; the other side answers with one [`Word`] as a piece of its own, or with [`Word::Heard`] and then the other. The
-//! bytes of a POST, of an answer and of a WebSocket follow as they are.
+//! The forwarding node sends an [`Errand`] as the pipe's head. The session's node replies with one [`Word`] in its own
+//! pipe frame, optionally preceded by [`Word::Heard`]. The bytes of a POST body, a response body or a WebSocket follow
+//! unchanged.
+//!
+//! As in `message`, encodings never change, and decoding never panics and is bounded.
 
 use bincode::{BorrowDecode, Encode};
 use bytes::Bytes;
 
 use super::message::{DecodeError, config, decode_whole};
 
-/// What a client wants of a session that lives on the node that is told. Whatever else was in its request is judged by the
-/// node that got it, and does not travel.
+/// The operation that a client requests on its session. The forwarding node validates the rest of the HTTP request and
+/// does not send it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Encode, BorrowDecode)]
 pub enum What {
-    /// What there is for it. The opener finishes when it has the whole answer, or before, if it cannot wait for one: then it is
-    /// answered at once. Giving up tells that the answer was lost.
+    /// A long-poll for pending packets. The forwarding node finishes the pipe when it has the whole response, or
+    /// earlier to get an immediate response. Resetting the pipe reports that the response was lost.
     Poll,
-    /// To say something: the body, up to the end of the opener's side.
+    /// A POST of packets. The body follows until the forwarding node finishes the pipe.
     Post,
-    /// A WebSocket. Its bytes follow both ways when this was heard.
+    /// A WebSocket upgrade. After [`Word::Heard`], its bytes flow in both directions.
     Upgrade,
-    /// To be sent away, since the opener, which carries its WebSocket, stops. Nothing is answered. A node of an earlier
-    /// version does not know it, and the WebSocket ends when the opener does.
+    /// Disconnect the client, because the node that relays its WebSocket is stopping. There is no reply. Earlier
+    /// versions do not know this variant; the WebSocket then closes when the relaying node exits.
     Leave,
 }
 
-/// The head of a pipe for a client.
+/// The head of a pipe that carries a forwarded client request.
 #[derive(Clone, Copy, PartialEq, Eq, Encode, BorrowDecode)]
 pub struct Errand<'a> {
-    /// What it wants.
+    /// The requested operation.
     pub what: What,
-    /// The id of the session as the client knows it: a secret.
+    /// The client's Engine.IO session id, which is a secret.
     pub sid: &'a str,
 }
 
@@ -40,58 +42,58 @@ impl std::fmt::Debug for Errand<'_> {
     }
 }
 
-/// What the node with the session says.
+/// A reply from the node that has the session.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Encode, BorrowDecode)]
 pub enum Word {
-    /// The session lives here: its WebSocket may begin, or there is nothing for its poll yet.
+    /// The session exists on this node: its WebSocket may start, or its poll has no packets yet.
     Heard,
-    /// The answer; its body follows, up to the end.
+    /// The HTTP response. Its body follows until the end of the pipe.
     Answer {
         /// HTTP status.
         status: u16,
-        /// What the body is.
+        /// The content type of the body.
         content: Content,
-        /// The Engine.IO error code, if it is a refusal that has one.
+        /// The Engine.IO error code, if the request was refused with one.
         code: Option<u8>,
     },
 }
 
-/// What the body of an answer is.
+/// The content type of a response body.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Encode, BorrowDecode)]
 pub enum Content {
-    /// Packets.
+    /// Engine.IO packets, as plain text.
     Text,
-    /// The reference server's type for a word to nobody.
+    /// `text/html`, which the reference server uses for responses whose body clients ignore.
     Html,
-    /// A refusal.
+    /// An error, as JSON.
     Json,
 }
 
 impl<'a> Errand<'a> {
-    /// The head's bytes.
+    /// Encodes the head.
     pub fn encode(&self) -> Bytes {
         bincode::encode_to_vec(self, config()).unwrap_or_default().into()
     }
 
-    /// Reads a head.
+    /// Decodes a head.
     ///
     /// # Errors
-    /// It is none, or one of a later version.
+    /// The bytes are malformed or come from a newer version.
     pub fn decode(bytes: &'a [u8]) -> Result<Errand<'a>, DecodeError> {
         decode_whole(bytes)
     }
 }
 
 impl Word {
-    /// The word's bytes.
+    /// Encodes the reply.
     pub fn encode(&self) -> Bytes {
         bincode::encode_to_vec(self, config()).unwrap_or_default().into()
     }
 
-    /// Reads a word.
+    /// Decodes a reply.
     ///
     /// # Errors
-    /// It is none, or one of a later version.
+    /// The bytes are malformed or come from a newer version.
     pub fn decode(bytes: &[u8]) -> Result<Word, DecodeError> {
         decode_whole(bytes)
     }
@@ -115,7 +117,11 @@ mod tests {
         }
         assert!(Errand::decode(b"\x04\x03abc").is_err() && Errand::decode(b"\x00\x03abcd").is_err());
         assert!(Errand::decode(b"\x00\xfd\xff\xff\xff\xff\xff\xff\xff\xffabc").is_err(), "a length without bytes");
-        assert_eq!(format!("{:?}", errand(What::Poll)), "Errand { what: Poll, .. }", "no secret in a log");
+        assert_eq!(
+            format!("{:?}", errand(What::Poll)),
+            "Errand { what: Poll, .. }",
+            "the session id must not appear in logs"
+        );
     }
 
     #[test]

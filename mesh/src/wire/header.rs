@@ -1,43 +1,45 @@
-//! Frames on the streams of a link: `len u32 | type u8 | version u8 | flags u16 | body`, big-endian; `len` counts the body.
+//! Framing on the streams of a link: `len u32 | type u8 | version u8 | flags u16 | body`, big-endian, where `len` is
+//! the body's length.
 //!
-//! Invariants: a length beyond the stream's limit is an error before anything is allocated for it; a buffer grows only with
-//! bytes that arrived; a type we do not know is skipped when its sender allowed that, and otherwise ends the link
-//! (`mesh.md` 2.5, rules 2 and 3).
+//! Invariants:
+//! - A length above the stream's limit is an error before anything is allocated. A buffer grows only with bytes that
+//!   have arrived.
+//! - A frame of an unknown type or version is skipped if its sender allows that; otherwise the link is closed.
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 
-/// Bytes before a body.
+/// The size of a frame header.
 pub(crate) const HEADER: usize = 8;
 /// The only layout version of every type so far.
 pub(crate) const VERSION: u8 = 1;
 /// Flag: a receiver that does not know the type may skip the frame.
 pub(crate) const MAY_IGNORE: u16 = 1;
 
-/// What a body is. Below 0x10 the link's own, from 0x10 on the application's.
+/// The type of a frame. Values below 0x10 belong to the link, the others to the application.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(u8)]
 pub(crate) enum Kind {
-    /// First frame of a control stream: who speaks and what it understands.
+    /// The first frame of a control stream: the sender's identity and protocol versions.
     Hello = 0x01,
     /// The lower ordinal declares this connection the link.
     Open = 0x02,
-    /// First frame of a lane's stream: which lane.
+    /// The first frame of a lane's stream: the lane number.
     Lane = 0x03,
     /// One gossip packet too large for a datagram.
     Gossip = 0x04,
     /// A request of the application.
     Request = 0x05,
-    /// The answer to either request.
+    /// The reply to a `Request` or a `PushPull`.
     Answer = 0x06,
-    /// No answer will come.
+    /// The request was refused.
     Refused = 0x07,
-    /// A request for the roster, with ours.
+    /// A request for the receiver's roster, carrying the sender's.
     PushPull = 0x08,
-    /// First frame of a pipe: its use, and what its opener says.
+    /// The first frame of a pipe: its use and its head.
     Pipe = 0x09,
     /// Bytes of a pipe.
     Piece = 0x0a,
-    /// So many of a pipe's bytes were taken.
+    /// Acknowledges a number of consumed pipe bytes.
     Took = 0x0b,
     /// One frame of the application.
     Application = 0x10,
@@ -66,21 +68,21 @@ impl Kind {
     }
 }
 
-/// Bytes that are no frames of ours; the stream cannot be read further and its link is closed.
+/// A framing error. The stream cannot be read further, and its link is closed.
 #[derive(Debug, thiserror::Error, PartialEq, Eq)]
 pub(crate) enum FrameError {
     /// The claimed length is beyond what this stream may carry.
     #[error("frame of {len} bytes where {limit} are allowed")]
     TooLarge {
-        /// Claimed.
+        /// The length in the header.
         len: usize,
-        /// Allowed.
+        /// The stream's limit.
         limit: usize,
     },
-    /// A type we do not know and may not skip.
+    /// An unknown frame type that is not marked as skippable.
     #[error("unknown frame type {0:#04x}")]
     UnknownKind(u8),
-    /// A type we know in a layout we do not.
+    /// A known frame type with an unknown layout version.
     #[error("frame type {kind:#04x} has unknown version {version}")]
     UnknownVersion {
         /// The type.
@@ -88,7 +90,7 @@ pub(crate) enum FrameError {
         /// Its version.
         version: u8,
     },
-    /// A body that does not read as its type says.
+    /// The body is invalid for its frame type.
     #[error("malformed {0} frame")]
     Malformed(&'static str),
 }
@@ -101,7 +103,7 @@ pub(crate) fn put_header(buf: &mut BytesMut, kind: Kind, len: usize) {
     buf.put_u16(if kind == Kind::Fragment { MAY_IGNORE } else { 0 });
 }
 
-/// One whole frame.
+/// Encodes a frame with its header.
 pub(crate) fn frame(kind: Kind, body: &[u8]) -> Bytes {
     let mut buf = BytesMut::with_capacity(HEADER + body.len());
     put_header(&mut buf, kind, body.len());
@@ -109,14 +111,14 @@ pub(crate) fn frame(kind: Kind, body: &[u8]) -> Bytes {
     buf.freeze()
 }
 
-/// Cuts a byte stream into frames.
+/// Splits a byte stream into frames.
 #[derive(Debug)]
 pub(crate) struct Decoder {
     buffer: BytesMut,
     limit: usize,
     /// Bytes of a skipped frame still to come.
     skip: usize,
-    /// Frames skipped since somebody asked.
+    /// Frames skipped since the last call of `take_skipped`.
     skipped: u64,
 }
 
@@ -126,8 +128,8 @@ impl Decoder {
         Decoder { buffer: BytesMut::new(), limit, skip: 0, skipped: 0 }
     }
 
-    /// Where to put what arrived. With room for less than `least` more bytes, a new block of `block` bytes is begun; frames
-    /// cut from a block share it. Call [`Decoder::poll_frame`] until `None` afterwards.
+    /// The buffer to append received bytes to. If it has less than `least` bytes free, a new block of `block` bytes is
+    /// allocated; the frames of one block share it. Afterwards, call [`Decoder::poll_frame`] until it returns `None`.
     pub(crate) fn buffer(&mut self, least: usize, block: usize) -> &mut BytesMut {
         if self.buffer.capacity() - self.buffer.len() < least {
             self.buffer.reserve(block.max(least));
@@ -135,12 +137,12 @@ impl Decoder {
         &mut self.buffer
     }
 
-    /// Bodies may be so large from now on.
+    /// Sets the maximum body size for the following frames.
     pub(crate) fn allow(&mut self, limit: usize) {
         self.limit = limit;
     }
 
-    /// Whether nothing is incomplete.
+    /// Whether no partial frame is buffered or being skipped.
     pub(crate) fn is_empty(&self) -> bool {
         self.buffer.is_empty() && self.skip == 0
     }
@@ -150,7 +152,7 @@ impl Decoder {
         std::mem::take(&mut self.skipped)
     }
 
-    /// The next whole frame, if its bytes are here.
+    /// The next frame, if it has arrived completely.
     pub(crate) fn poll_frame(&mut self) -> Result<Option<(Kind, Bytes)>, FrameError> {
         loop {
             let skipped = self.skip.min(self.buffer.len());
@@ -229,7 +231,7 @@ mod tests {
         let known = golden.map(|(kind, _)| kind as u8);
         assert!(
             (0..=u8::MAX).all(|byte| Kind::from_byte(byte).is_some() == known.contains(&byte)),
-            "a kind lacks its bytes"
+            "a frame type has no golden bytes"
         );
     }
 

@@ -1,10 +1,12 @@
-//! What nodes say to each other inside a lane: room frames, laid by hand, and control messages, in bincode.
+//! The messages of a lane: room frames, encoded by hand, and control messages, encoded with bincode.
 //!
-//! Invariants: the first byte names the kind; a body is never changed, only a new kind or version added; every decoder is
-//! total (an error, never a panic) and allocates no more than the bytes it was given; a stamped room frame is encoded once,
-//! by its owner, and every receiver and every store sees those same bytes.
+//! Invariants:
+//! - The first byte is the kind. An encoding never changes; only new kinds and versions are added.
+//! - Decoders return errors instead of panicking, and allocate no more than the size of their input.
+//! - The owner encodes a room frame once, after assigning its offset. Every receiver and every store sees the same
+//!   bytes.
 //!
-//! Layout of a room frame, big-endian (`semantics.md` 3 names the fields):
+//! Layout of a room frame, big-endian ([`Frame`] describes the fields):
 //!
 //! ```text
 //! kind u8 | version u8 | flags u16 | slot u16 | origin node u16 | origin shard u8 | except count u8 | id len u8 | from len u8
@@ -28,103 +30,104 @@ use crate::{NodeId, room::RoomKey};
 pub(super) const KIND_FRAME: u8 = 0x20;
 /// First byte of a control message.
 pub(super) const KIND_CONTROL: u8 = 0x21;
-/// First byte of a frame for the replica (`triple`).
+/// First byte of a frame that the owner sends to its replica.
 pub(super) const KIND_KEEP: u8 = 0x25;
 /// Version of the room frame's layout.
 const FRAME_VERSION: u8 = 1;
 /// Bytes of a room frame before its variable parts.
 const FRAME_HEADER: usize = 12 + 4 + 6 * 8 + 2;
-/// A control message is small; the limit also caps what a hostile length can make us allocate.
+/// The size limit of a control message, which also caps the allocation that a hostile length can cause.
 const CONTROL_LIMIT: usize = 64 * 1024;
 
-/// The message is kept in no history and has no offset.
+/// The message has no offset and is not stored in history.
 pub const FLAG_VOLATILE: u16 = 1;
-/// Another lineage of the slot may have the message, too: it was sent before, or was brought from one.
+/// The message may also exist in another epoch of the slot: it was resent, or was merged from that epoch.
 pub(crate) const FLAG_AGAIN: u16 = 2;
-/// Members may have been shown the message in another lineage: it is history, and they are told of a gap in its place.
+/// Members may have received the message in another epoch. It is stored as history, and members get a gap instead of
+/// it.
 pub(crate) const FLAG_PAST: u16 = 4;
-/// The term of a volatile message that is to be shown: none stamped it.
+/// The term of a volatile message that is ready for delivery. No owner assigned it an offset.
 pub(crate) const NO_TERM: u32 = u32::MAX;
 
-/// Who published: with `oseq` it makes a resend recognisable (`semantics.md` 3, exactly once).
+/// Identifies a publish by its source and sequence number, so that the owner can deduplicate resends.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub struct Origin {
     /// The publishing node.
     pub node: NodeId,
-    /// Its generation: a restarted node is another origin.
+    /// The node's generation; a restarted node is a different origin.
     pub generation: u64,
-    /// The shard whose counter `oseq` is.
+    /// The publishing shard, whose counter `oseq` is.
     pub shard: u8,
-    /// Rises by one per publish of that shard.
+    /// The origin's sequence number; it increases by one per publish of that shard.
     pub oseq: u64,
 }
 
-/// One message of a room. Unstamped (`n == 0`) on its way to the owner, stamped from there on.
+/// One message of a room. It has no offset (`n == 0`) until the owner assigns one.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Frame {
-    /// Where it belongs.
+    /// The room that the message is published to.
     pub room: RoomKey,
     /// `room.slot()`, computed once.
     pub slot: u16,
-    /// The unbroken history this offset belongs to; clients see it as `epoch`. On its way to the owner: the one that it was first
-    /// sent to, 0 = none is known.
+    /// The epoch that the offset belongs to; clients see it as `epoch`. Before the owner assigns an offset: the epoch
+    /// that the message was first sent to, or 0 if unknown.
     pub lineage: u64,
-    /// Names the triple that stamped it; 0 = on its way to the owner.
+    /// The term in which the offset was assigned; 0 on the way to the owner.
     pub term: u32,
-    /// Position in the slot; clients see it as `offset`. 0 = not stamped.
+    /// The position in the slot's log, which clients see as `offset`; 0 until it is assigned.
     pub n: u64,
-    /// `n` of the room's previous frame, or a bound that is at least that: gaps are found with it. On its way to the owner:
-    /// `oseq` of the publish before it in this slot that is unanswered too, 0 = none, for the same purpose.
+    /// The offset of the room's previous frame, or an upper bound for it, used to detect gaps. On the way to the owner:
+    /// the `oseq` of the origin's previous pending publish in this slot, or 0, used to detect lost publishes.
     pub prev: u64,
-    /// Who published it.
+    /// The source of the publish.
     pub origin: Origin,
-    /// Owner's wall clock when stamped, Unix milliseconds.
+    /// The owner's wall clock when it assigned the offset, in Unix milliseconds.
     pub time_ms: u64,
-    /// `FLAG_*`.
+    /// A combination of the `FLAG_*` constants.
     pub flags: u16,
     /// The publisher's idempotency key; empty = none.
     pub id: ByteString,
     /// The publisher's user; empty = anonymous.
     pub from: ByteString,
-    /// Rooms and sockets that are left out.
+    /// The rooms and sockets that are excluded from delivery.
     pub except: Vec<ByteString>,
     /// The Socket.IO packet as server-side WebSocket frames, exactly what members receive.
     pub payload: Bytes,
 }
 
 impl Frame {
-    /// Whether the frame has no order and no history.
+    /// Whether the frame is volatile: unordered and not stored in history.
     pub fn is_volatile(&self) -> bool {
         self.flags & FLAG_VOLATILE != 0
     }
 
-    /// Whether another lineage may have the message, too.
+    /// Whether the message may also exist in another epoch.
     pub(crate) fn is_again(&self) -> bool {
         self.flags & FLAG_AGAIN != 0
     }
 
-    /// Whether the message is history, and is given to nobody as something new.
+    /// Whether the message is history only and must not be delivered as new.
     pub(crate) fn is_past(&self) -> bool {
         self.flags & FLAG_PAST != 0
     }
 
-    /// The frame's bytes for lanes and store.
+    /// Encodes the frame for lanes and the store.
     ///
-    /// Names longer than their length fields are cut off by the edge's limits long before; here they are clamped so that
-    /// encoding is total.
+    /// Names too long for their length fields are truncated so that encoding cannot fail; the gateway's limits reject
+    /// them earlier.
     pub fn encode(&self) -> Bytes {
         let mut out = BytesMut::with_capacity(self.size());
         self.encode_into(&mut out);
         out.freeze()
     }
 
-    /// About as many bytes as it has encoded.
+    /// The approximate size of the encoded frame.
     pub(crate) fn size(&self) -> usize {
         let names = self.room.as_bytes().len() + self.id.len() + self.from.len();
         FRAME_HEADER + names + self.except.iter().map(|name| 2 + name.len()).sum::<usize>() + self.payload.len()
     }
 
-    /// Writes the frame's bytes.
+    /// Appends the encoded frame to `out`.
     pub(crate) fn encode_into(&self, out: &mut BytesMut) {
         let (room, id, from) = (self.room.as_bytes(), clamp(&self.id), clamp(&self.from));
         let except = &self.except[..self.except.len().min(usize::from(u8::MAX))];
@@ -149,7 +152,7 @@ impl Frame {
         out.put_slice(&self.payload);
     }
 
-    /// Reads `encode`'s bytes back; names and payload are slices of `bytes`.
+    /// Decodes a frame. Its names and payload are slices of `bytes`.
     pub fn decode(mut bytes: Bytes) -> Result<Frame, DecodeError> {
         if bytes.len() < FRAME_HEADER {
             return Err(DecodeError::Truncated);
@@ -197,7 +200,7 @@ fn take_name(bytes: &mut Bytes, len: usize) -> Result<ByteString, DecodeError> {
     ByteString::try_from(take(bytes, len)?).map_err(|_| DecodeError::MalformedName)
 }
 
-/// Why the owner did not take a publish; the text is the client's error code (`interface.md` 1.1).
+/// The reason why a publish was refused. Each variant corresponds to a client error code.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Encode, BorrowDecode)]
 pub enum Refusal {
     /// Queues are full or the owner could not be reached in time; try again after `retry_ms`.
@@ -205,140 +208,147 @@ pub enum Refusal {
         /// Milliseconds after which a retry makes sense.
         retry_ms: u32,
     },
-    /// The disk is full and nobody else holds a copy.
+    /// The disk is full and no other node holds a copy.
     StorageFull,
-    /// The node is going away.
+    /// The node is draining.
     Draining,
-    /// A bug; nothing is known about the effect.
+    /// An internal error; the outcome of the publish is unknown.
     Internal,
-    /// It was sent and the owner did not answer in time; nothing is known about the effect. Never sent.
+    /// The owner did not reply in time; the outcome of the publish is unknown. Never sent between nodes.
     Timeout,
-    /// The room lists as many members as it can. Never sent.
+    /// The room's presence list is full. Never sent between nodes.
     LimitReached,
-    /// Other nodes may go on with the room, and this side of a cut may not write then.
+    /// This side of a partition may not write, because other nodes may be serving the room.
     NoQuorum,
 }
 
 impl Refusal {
-    /// Something is full that empties itself.
+    /// A temporary overload; the client should retry after one second.
     pub const BUSY: Refusal = Refusal::Overloaded { retry_ms: 1_000 };
 }
 
-/// Small messages about slots. Only the owner answers; anybody else says `NotOwner` and the asker tries again.
+/// Control messages about slots. A node that gets a request for a slot that it does not own replies `NotOwner`, and the
+/// sender retries.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Encode, BorrowDecode)]
 pub enum Control<'a> {
-    /// Follower → owner: this node has members of `room` now.
+    /// Subscriber → owner: subscribes to `room`, because the sender now has members in it.
     InterestAdd {
         /// `RoomKey` bytes.
         room: &'a [u8],
     },
-    /// Follower → owner: no members any more.
+    /// Subscriber → owner: unsubscribes from `room`.
     InterestDrop {
         /// `RoomKey` bytes.
         room: &'a [u8],
     },
-    /// Owner → follower, in the same lane as the frames: from here on every frame with `n` greater than this arrives.
+    /// Owner → subscriber, in the same lane as the frames: confirms a subscription. Every frame of the room after
+    /// `head` will follow.
     InterestAck {
         /// `RoomKey` bytes.
         room: &'a [u8],
-        /// The slot's lineage.
+        /// The slot's epoch.
         lineage: u64,
-        /// The slot's head: a cursor after everything so far.
+        /// The slot's latest offset.
         head: u64,
-        /// The room's last frame, or a bound at least that.
+        /// The offset of the room's last frame, or an upper bound for it.
         last: u64,
     },
-    /// Owner → origin: `oseq` was stamped.
+    /// Owner → origin: the publish `oseq` was accepted at offset `n`.
     Published {
-        /// The slot it went to.
+        /// The slot of the publish.
         slot: u16,
         /// The origin's shard.
         shard: u8,
-        /// The origin's counter.
+        /// The origin's sequence number.
         oseq: u64,
-        /// The slot's lineage.
+        /// The slot's epoch.
         lineage: u64,
-        /// Its offset.
+        /// The assigned offset.
         n: u64,
     },
-    /// Owner → origin: `oseq` was not stamped and will not be.
+    /// Owner → origin: the publish `oseq` was refused and will never get an offset.
     Refused {
-        /// The slot it went to.
+        /// The slot of the publish.
         slot: u16,
         /// The origin's shard.
         shard: u8,
-        /// The origin's counter.
+        /// The origin's sequence number.
         oseq: u64,
-        /// Why.
+        /// The reason for the refusal.
         why: Refusal,
     },
-    /// Anybody → asker: I do not own this slot; ask again when views agree.
+    /// Any node → requester: the sender does not own this slot. The requester retries once the views agree.
     NotOwner {
-        /// The slot that was asked for.
+        /// The requested slot.
         slot: u16,
     },
-    /// Owner → follower: frames for you were dropped because your lane was full; say again what you want of those slots.
+    /// Owner → subscriber: frames were dropped because the lane was full. The subscriber must resubscribe to its rooms
+    /// in the affected slots.
     Resync {
-        /// The owner's number of shards and the shard that dropped: slots with `slot % of == shard` are meant.
+        /// The owner's shard that dropped frames. The affected slots are those with `slot % of == shard`.
         shard: u8,
-        /// See `shard`.
+        /// The owner's number of shards.
         of: u8,
-        /// And of these only slots with `slot % LANES == lane`.
+        /// The full lane. Only slots with `slot % LANES == lane` are affected.
         lane: u8,
     },
-    /// Owner → origin: a publish before one of yours in this slot never came; send again what is unanswered, in order.
+    /// Owner → origin: an earlier publish to this slot never arrived. The origin must resend its pending publishes in
+    /// order.
     Resend {
         /// The slot.
         slot: u16,
     },
-    /// Who is present in a room, see `presence`.
+    /// A message about a room's presence list.
     Presence {
         /// `RoomKey` bytes.
         room: &'a [u8],
-        /// What is said.
+        /// The presence message.
         said: Said<'a>,
     },
-    /// Follower → owner, in the lane of its interest: a slot, how many rooms of it are wanted, and the exclusive or of
-    /// xxh3-64 of their `RoomKey` bytes.
+    /// Subscriber → owner, in the slot's lane: the slot, the number of subscribed rooms in it, and the XOR of the
+    /// xxh3-64 hashes of their `RoomKey` bytes.
     InterestDigest(u16, u32, u64),
-    /// Owner → follower: I knew something else of this slot and forgot all of it; say again what you want.
+    /// Owner → subscriber: the digest did not match, so the owner dropped all of the node's subscriptions in this slot.
+    /// The subscriber must resubscribe.
     InterestLost(u16),
-    /// Between nodes that hold seats of a slot, or want to know who does, see `triple`.
+    /// An election or replication message, between members of a slot's replica set or nodes that are looking for it.
     Slot {
         /// The slot.
         slot: u16,
-        /// What is said.
+        /// The election or replication message.
         say: Say,
     },
-    /// Everything that one shard of the speaker knows of terms has been said in this lane.
+    /// One shard of the sender has finished announcing, in this lane, all terms that it knows.
     Told {
-        /// The speaker's shard.
+        /// The sender's shard.
         shard: u8,
-        /// And how many shards it has.
+        /// The sender's number of shards.
         of: u8,
         /// The lane.
         lane: u8,
     },
-    /// I live. Said a few times a second to whom silence would mean something.
+    /// A heartbeat, sent a few times per second to the peers that monitor the sender.
     Beat,
-    /// Origin → owner: a lease that is used ends soon.
+    /// Origin → owner: requests the renewal of a lease that is in use and expires soon.
     LeaseAsk {
         /// `RoomKey` bytes.
         room: &'a [u8],
     },
-    /// Owner → origin: who wants a room, for volatile messages (`slot::volatile`).
+    /// Owner → origin: a lease on the room's subscriber list, which lets the origin send volatile messages directly.
     Lease {
         /// `RoomKey` bytes.
         room: &'a [u8],
-        /// The owner has handed out what the origin sent it in this slot up to this `oseq`; 0 = nobody asked, the set changed.
+        /// The owner has forwarded the origin's messages in this slot up to this `oseq`; 0 in an unrequested update of
+        /// the list.
         upto: u64,
-        /// The nodes without the origin, big-endian ordinals; `None` = nobody wants it, there is no lease.
+        /// The subscribers other than the origin, as big-endian ordinals; `None` if there is no subscriber and
+        /// therefore no lease.
         nodes: Option<&'a [u8]>,
     },
 }
 
 impl Control<'_> {
-    /// The message's bytes for a lane.
+    /// Encodes the message for a lane.
     pub fn encode(&self) -> Bytes {
         let mut out = vec![KIND_CONTROL];
         // Encoding into a Vec cannot fail: it grows, and none of our types has a fallible encoder.
@@ -352,11 +362,11 @@ impl Control<'_> {
 /// One message of a lane, as received.
 #[derive(Debug, PartialEq, Eq)]
 pub enum LaneMessage<'a> {
-    /// A room frame, stamped (owner → follower) or not (origin → owner).
+    /// A room frame, with an offset (owner → subscriber) or without (origin → owner).
     Frame(Frame),
     /// A control message, borrowed from the received bytes.
     Control(Control<'a>),
-    /// A frame for the replica, said in this term.
+    /// A frame for the replica, with the term of the owner that sent it.
     Keep(TermId, Frame),
 }
 
@@ -371,12 +381,12 @@ impl<'a> LaneMessage<'a> {
     }
 }
 
-/// The one configuration of bincode: never without a limit.
+/// The bincode configuration of all mesh messages. It always has a size limit.
 pub(super) fn config() -> impl bincode::config::Config {
     bincode::config::standard().with_limit::<CONTROL_LIMIT>()
 }
 
-/// Decodes a value that is all of `bytes`.
+/// Decodes a value that must span all of `bytes`.
 pub(super) fn decode_whole<'a, T: BorrowDecode<'a, ()>>(bytes: &'a [u8]) -> Result<T, DecodeError> {
     match bincode::borrow_decode_from_slice(bytes, config()) {
         Ok((value, used)) if used == bytes.len() => Ok(value),

@@ -1,10 +1,18 @@
-//! What travels between nodes: link frames (`header`, `control`) and the application's messages (`message`, `direct`,
-//! `forward`, `presence`, `request`, `sockets`, `survey`).
+//! The wire format between nodes: link frames (`header`, `control`) and application messages (the other modules).
 //!
-//! Invariants: pure, total decoders; no allocation beyond a stated limit whatever a length claims; bodies are never changed
-//! in place, only new types and versions are added (`mesh.md` 2.5). The first byte of what travels in a lane is its kind, and no
-//! two are alike: 0x20 room frame, 0x21 control (`message`), 0x22 `direct`, 0x23 and 0x24 `survey`, 0x25 a frame to keep (`triple`),
-//! 0x26 `notice`.
+//! Decoders are pure, never panic, and allocate no more than a stated limit whatever a length field claims. An encoding
+//! never changes; only new types and versions are added.
+//!
+//! The first byte of a lane message is its kind:
+//!
+//! | Byte | Message | Module |
+//! |---|---|---|
+//! | 0x20 | room frame | `message` |
+//! | 0x21 | control message | `message` |
+//! | 0x22 | event for one socket | `direct` |
+//! | 0x23, 0x24 | broadcast with acks, and its reports | `survey` |
+//! | 0x25 | frame for the replica | `triple` |
+//! | 0x26 | store notice | `notice` |
 
 pub mod address;
 pub(crate) mod control;

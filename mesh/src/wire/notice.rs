@@ -14,25 +14,25 @@ use super::{
 /// First byte of a notice.
 pub(super) const KIND_NOTICE: u8 = 0x26;
 
-/// One notice.
+/// A notice about the sender's store.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Encode, BorrowDecode)]
 pub(crate) enum Notice {
     /// The state of the sender's store. Sent on every new link, on every change, and repeatedly while the store has failed.
     Store { failed: bool },
     /// To a draining node: the sender's backfill has advanced since the last such notice.
     Progress,
-    /// What the sender has of a slot that has no owner. Repeated until the slot has one.
+    /// The sender's stored data for a slot that has no owner. Repeated until the slot has one.
     Holding { slot: u16, holding: Holding },
 }
 
-/// What one node has of a slot without an owner.
+/// One node's stored data for a slot that has no owner.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Encode, BorrowDecode)]
 pub(crate) struct Holding {
     /// The highest offset on its disk; 0 = the disk has no message of the slot.
     pub(crate) last: u64,
     /// The disk has no holes below `last`.
     pub(crate) complete: bool,
-    /// Its part in the slot when it last shut down gracefully.
+    /// The node's term state for the slot at its last graceful shutdown.
     pub(crate) stopped: Option<Stopped>,
 }
 
@@ -45,9 +45,9 @@ pub(crate) struct Stopped {
     pub(crate) term: Term,
     /// The highest term number it entered or voted for.
     pub(crate) highest: u32,
-    /// As the replica, it asked the witness to take over.
+    /// As the replica, it proposed the witness as the next owner.
     pub(crate) deserted: bool,
-    /// It was the owner or a replica with the whole log, and saved the slot's state.
+    /// It was the owner or an in-sync replica, and saved the slot's state.
     pub(crate) resumable: bool,
 }
 

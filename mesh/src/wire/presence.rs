@@ -1,6 +1,6 @@
-//! What nodes say to each other about who is present in a room, inside [`Control::Presence`].
+//! The presence messages that nodes exchange inside [`Control::Presence`].
 //!
-//! Invariants: as in `message`. Ids and bodies are UTF-8, checked where they are taken.
+//! The invariants of `message` apply. Ids and bodies are UTF-8, which the receiver validates.
 
 use bincode::{BorrowDecode, Encode};
 use bytes::Bytes;
@@ -8,66 +8,66 @@ use bytes::Bytes;
 use super::message::Control;
 use crate::room::RoomKey;
 
-/// See the module.
+/// A presence message about one room.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Encode, BorrowDecode)]
 pub enum Said<'a> {
-    /// Follower → owner: a member of this node shows itself.
+    /// Subscriber → owner: a member on the sending node enters the presence list.
     Enter {
-        /// Its name.
+        /// The member's id.
         id: &'a [u8],
-        /// What others see of it.
+        /// The member's presence data, visible to other members.
         body: &'a [u8],
     },
-    /// Follower → owner: it does not any more.
+    /// Subscriber → owner: a member on the sending node leaves the presence list.
     Depart {
-        /// Its name.
+        /// The member's id.
         id: &'a [u8],
     },
-    /// Owner → follower: a change of the list.
+    /// Owner → subscriber: a change to the presence list.
     Change {
         /// Rises by one per change of the room.
         seq: u64,
         /// The member's node.
         node: u16,
-        /// The member's name.
+        /// The member's id.
         id: &'a [u8],
-        /// What others see of it; `None` = it left.
+        /// The member's presence data; `None` if it left.
         body: Option<&'a [u8]>,
     },
-    /// Owner → follower: the list has no place for this member of yours.
+    /// Owner → subscriber: the presence list is full, so this member was refused.
     Crowded {
-        /// Its name.
+        /// The member's id.
         id: &'a [u8],
     },
-    /// Follower → owner: all members of this node, in parts.
+    /// Subscriber → owner: all members on the sending node, in parts.
     Mine {
-        /// What is said.
+        /// One part of the member list.
         part: Part<'a>,
     },
-    /// Owner → follower, in return: all members of the room, in parts.
+    /// Owner → subscriber, in reply: all members of the room, in parts.
     List {
-        /// The newest change that is in it.
+        /// The sequence number of the newest change that the list includes.
         seq: u64,
-        /// What is said.
+        /// One part of the member list.
         part: Part<'a>,
     },
-    /// Follower → the owner until now: for this node the room has another owner, who hears of its members from here on.
+    /// Subscriber → previous owner: the sender now reports its members of the room to another owner.
     Elsewhere,
 }
 
-/// A part of a roll.
+/// One part of a member list that is sent in several messages.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Encode, BorrowDecode)]
 pub struct Part<'a> {
-    /// The roll begins here.
+    /// This is the first part of the list.
     pub first: bool,
-    /// The roll is whole with this part.
+    /// This is the last part of the list.
     pub last: bool,
-    /// Members, laid by hand (`slot/presence/parts`).
+    /// The encoded members of this part.
     pub members: &'a [u8],
 }
 
 impl Said<'_> {
-    /// The bytes of this, said about `room`, for a lane.
+    /// Encodes this message about `room` for a lane.
     pub fn encode(self, room: &RoomKey) -> Bytes {
         Control::Presence { room: room.as_bytes(), said: self }.encode()
     }

@@ -1,6 +1,6 @@
-//! What nodes ask each other on streams of their own, outside the order of lanes.
+//! The requests that nodes send on their own streams, unordered with respect to the lanes, and their replies.
 //!
-//! Invariants: as in `message`: bodies never change, decoding is total and bounded.
+//! As in `message`, encodings never change, and decoding never panics and is bounded.
 
 use bincode::{BorrowDecode, Encode};
 use bytes::Bytes;
@@ -11,182 +11,182 @@ use super::{
     triple::Term,
 };
 
-/// What a node asks another on a stream of its own.
+/// A request from one node to another.
 #[derive(Clone, Debug, PartialEq, Eq, Encode, BorrowDecode)]
 pub enum Request<'a> {
-    /// `count` frames of `room` with `after < n ≤ upto`, from one end of that range.
+    /// Reads up to `count` frames of `room` with `after < n ≤ upto`, from one end of that range.
     History {
         /// `RoomKey` bytes.
         room: &'a [u8],
-        /// Exclusive lower bound, if the slot's lineage is `of`; else there are no bounds.
+        /// The exclusive lower bound. Both bounds apply only if the slot's epoch is `of`.
         after: u64,
-        /// Inclusive upper bound, likewise.
+        /// The inclusive upper bound.
         upto: u64,
-        /// The lineage the bounds belong to; 0 = none.
+        /// The epoch that the bounds belong to; 0 for none.
         of: u64,
-        /// At most this many.
+        /// The maximum number of frames to return.
         count: u32,
-        /// The newest of the range; else the oldest.
+        /// Whether to return the newest frames of the range instead of the oldest.
         newest: bool,
-        /// Nothing but what is among the room's newest so many,
+        /// The history size: only this many of the room's newest frames are eligible.
         size: u32,
-        /// and was stamped then or later, Unix milliseconds.
+        /// The retention limit: only frames from this time on are eligible, in Unix milliseconds.
         oldest_ms: u64,
     },
-    /// Figures of the node for `GET /api/cluster`.
+    /// The node's metrics for `GET /api/cluster`. The reply is `Figures`.
     Figures,
-    /// Who is present in `room`.
+    /// The presence list of `room`.
     Presence {
         /// `RoomKey` bytes.
         room: &'a [u8],
     },
-    /// Something to do with sockets of the node. Answered by `sockets::Done`.
+    /// A bulk operation on the node's sockets. The reply is `sockets::Done`.
     Sockets {
-        /// Which.
+        /// The sockets to select.
         audience: Audience<'a>,
-        /// What.
+        /// The operation to apply.
         deed: Deed<'a>,
     },
-    /// A page of what the owner holds of a slot, for its replica.
+    /// A page of a slot's data, which a replica requests from the owner for backfill.
     Copy {
         /// The slot.
         slot: u16,
-        /// Where to go on, as `slot::copying` writes it.
+        /// An opaque backfill cursor: the position to continue from.
         after: &'a [u8],
     },
-    /// What the node knows of the seats of a slot. Answered by `Seats`.
+    /// The node's term state for a slot. The reply is `Seats`.
     Seats {
         /// The slot.
         slot: u16,
     },
-    /// Connections of the node are to move to others, or not any more. Answered by `Moving`.
+    /// Starts, stops or queries a rebalance of the node's connections. The reply is `Moving`.
     Balance(Balance),
-    /// Something that every node has to know for good. Opaque here, and so is the answer.
+    /// Synchronizes a set that is replicated to all nodes. The mesh treats the request and the reply as opaque.
     Facts {
-        /// Of what kind.
+        /// The name of the replicated set.
         kind: &'a str,
-        /// What the asking node knows.
+        /// The requesting node's state of the set.
         said: &'a [u8],
     },
-    /// How busy the node is. Answered by `Load`; nodes of a version that does not know it say nothing.
+    /// The node's load. The reply is `Load`; versions that do not know this request refuse it.
     Load,
 }
 
-/// Something about connections that move to emptier nodes.
+/// A command for rebalancing, which moves connections to less loaded nodes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Encode, BorrowDecode)]
 pub enum Balance {
-    /// How does it stand?
+    /// Reports the progress.
     Look,
-    /// End it.
+    /// Stops the rebalance.
     Stop,
-    /// Begin it.
+    /// Starts a rebalance.
     Begin {
-        /// Nobody is told to leave while the node has no more connections than this.
+        /// No client is disconnected while the node has at most this many connections.
         target: u64,
-        /// At most so many are told.
+        /// The maximum number of clients to disconnect.
         limit: u64,
-        /// Milliseconds over which they are, evenly.
+        /// The period over which the disconnects are spread evenly, in milliseconds.
         over_ms: u32,
     },
 }
 
 impl<'a> Request<'a> {
-    /// The request's bytes.
+    /// Encodes the request.
     pub fn encode(&self) -> Bytes {
         bincode::encode_to_vec(self, config()).unwrap_or_default().into()
     }
 
-    /// Reads a request.
+    /// Decodes a request.
     pub fn decode(bytes: &'a [u8]) -> Result<Request<'a>, DecodeError> {
         decode_whole(bytes)
     }
 }
 
-/// Answer to `Request::Figures`.
+/// The reply to `Request::Figures`: a node's metrics.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Encode, BorrowDecode)]
 pub struct Figures {
     /// Open client connections.
     pub connections: u64,
-    /// Slots the node is the owner of by its table.
+    /// The slots that the node owns according to its own table.
     pub slots: u64,
-    /// Its open slots, all shards together (`slot::Census`).
+    /// The node's open slots, summed over all shards.
     pub open: OpenSlots,
-    /// Its program, such as `0.1.0`.
+    /// The node's software version, such as `0.1.0`.
     pub version: String,
 }
 
-/// Open slots of a node by what it is in them; see `slot::Census`.
+/// A node's open slots, counted by its role in them.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Encode, BorrowDecode)]
 pub struct OpenSlots {
-    /// Owner.
+    /// Slots that the node owns.
     pub owned: u32,
-    /// Replica that holds everything.
+    /// Slots for which the node is an in-sync replica.
     pub in_sync: u32,
-    /// Replica that is still being told.
+    /// Slots for which the node is a replica that is still backfilling.
     pub syncing: u32,
-    /// Witness.
+    /// Slots for which the node is the witness.
     pub witness: u32,
-    /// Of the owned ones, those that one loss would damage.
+    /// Owned slots that would lose data if this node alone failed.
     pub single_copy: u32,
 }
 
-/// Answer to `Request::Load`. What counts something rises from the start of the process: rates are up to who asks twice.
+/// The reply to `Request::Load`. Counters are cumulative since the process started; compare two replies to get rates.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Encode, BorrowDecode)]
 pub struct Load {
-    /// Seconds since the start.
+    /// Seconds since the process started.
     pub uptime_s: u64,
-    /// Events taken from clients, programs and the bridge.
+    /// Events accepted from clients, applications and the bridge.
     pub published: u64,
     /// Events handed to clients, one for each recipient.
     pub delivered: u64,
-    /// Of turns in which events were: how long the slowest of them took, in milliseconds 1, 2, 4 … 2048, and longer.
+    /// A histogram of the slowest delivery in each turn that had events. The buckets are 1, 2, 4 … 2048 ms and longer.
     pub delivery_times: [u64; 13],
-    /// Members whose connection takes less than it is given.
+    /// Members whose connection cannot keep up with their messages.
     pub lagging: u64,
-    /// Milliseconds of processor time.
+    /// CPU time in milliseconds.
     pub cpu_ms: u64,
     /// Resident memory in bytes.
     pub memory: u64,
-    /// Open files, and how many there may be.
+    /// The number of open files, and its limit.
     pub files: (u64, u64),
 }
 
-/// Answer to `Request::Balance`.
+/// The reply to `Request::Balance`: the progress of a rebalance.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Encode, BorrowDecode)]
 pub struct Moving {
-    /// Connections are being told to leave.
+    /// Whether the rebalance is running.
     pub goes_on: bool,
-    /// At most so many, of the last order.
+    /// The disconnect limit of the last command.
     pub limit: u64,
-    /// So many were told.
+    /// The number of clients disconnected so far.
     pub told: u64,
-    /// Why it ended, or did not begin; empty if there is nothing to say.
+    /// The reason why the rebalance ended or did not start; may be empty.
     pub why: String,
 }
 
-/// Answer to `Request::Seats`.
+/// The reply to `Request::Seats`: a node's term state for a slot.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Encode, BorrowDecode)]
 pub struct Seats {
-    /// The newest term of the slot that the node has heard of; `None` = it knows of none.
+    /// The newest term of the slot that the node knows, if any.
     pub term: Option<Term>,
-    /// What it is in it.
+    /// The node's role in that term.
     pub part: Part,
 }
 
-/// What a node is in a term.
+/// A node's role in a term.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Encode, BorrowDecode)]
 pub enum Part {
-    /// Nothing.
+    /// The node has no role.
     #[default]
     None,
-    /// The owner, and it leads.
+    /// The active owner.
     Owner {
-        /// Its replica could take over.
+        /// The replica is in sync and could take over.
         copied: bool,
     },
     /// The replica.
     Replica {
-        /// It could take over.
+        /// The replica is in sync and could take over.
         whole: bool,
     },
     /// The witness.
@@ -194,48 +194,48 @@ pub enum Part {
 }
 
 impl Seats {
-    /// The answer's bytes.
+    /// Encodes the reply.
     pub fn encode(&self) -> Bytes {
         bincode::encode_to_vec(self, config()).unwrap_or_default().into()
     }
 
-    /// Reads an answer.
+    /// Decodes a reply.
     pub fn decode(bytes: &[u8]) -> Result<Seats, DecodeError> {
         decode_whole(bytes)
     }
 }
 
 impl Moving {
-    /// The answer's bytes.
+    /// Encodes the reply.
     pub fn encode(&self) -> Bytes {
         bincode::encode_to_vec(self, config()).unwrap_or_default().into()
     }
 
-    /// Reads an answer.
+    /// Decodes a reply.
     pub fn decode(bytes: &[u8]) -> Result<Moving, DecodeError> {
         decode_whole(bytes)
     }
 }
 
 impl Load {
-    /// The answer's bytes.
+    /// Encodes the reply.
     pub fn encode(&self) -> Bytes {
         bincode::encode_to_vec(self, config()).unwrap_or_default().into()
     }
 
-    /// Reads an answer.
+    /// Decodes a reply.
     pub fn decode(bytes: &[u8]) -> Result<Load, DecodeError> {
         decode_whole(bytes)
     }
 }
 
 impl Figures {
-    /// The answer's bytes.
+    /// Encodes the reply.
     pub fn encode(&self) -> Bytes {
         bincode::encode_to_vec(self, config()).unwrap_or_default().into()
     }
 
-    /// Reads an answer.
+    /// Decodes a reply.
     pub fn decode(bytes: &[u8]) -> Result<Figures, DecodeError> {
         decode_whole(bytes)
     }

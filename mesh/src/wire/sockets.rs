@@ -1,9 +1,10 @@
-//! What a node asks the others to do with their sockets, and what they tell about them (`Request::Sockets`).
+//! Bulk socket operations between nodes (`Request::Sockets`) and their replies.
 //!
-//! Invariants: as in `message`. What is told about a socket is opaque here; whoever asks says how much he takes, and what
-//! does not fit is said to be missing.
+//! The invariants of `message` apply. A socket's description is opaque to the mesh. The requester sets a limit on a
+//! listing, and the reply flags whether it was truncated.
 //!
-//! Layout of an answer, big-endian: `1 u8 | more u8 | count u64 | refused u64 | (id len u16 | body len u32 | id | body)*`.
+//! Layout of a reply, big-endian: `1 u8 | more u8 | count u64 | refused u64 | (id len u16 | body len u32 | id |
+//! body)*`.
 
 use bincode::{BorrowDecode, Encode};
 use bytes::{Buf, BufMut, Bytes, BytesMut};
@@ -11,80 +12,80 @@ use bytestring::ByteString;
 
 use super::message::DecodeError;
 
-/// Version of an answer's layout.
+/// The version of the reply layout.
 const VERSION: u8 = 1;
 
-/// Sockets of a namespace: those in any of `rooms` (none = all), without those in any of `except`. The id of a socket is a
-/// room, which that socket alone is in.
+/// Selects the sockets of a namespace that are in any of `rooms` and in none of `except`. A socket's id counts as a
+/// room that contains only that socket.
 #[derive(Clone, Debug, PartialEq, Eq, Encode, BorrowDecode)]
 pub struct Audience<'a> {
     /// `/` or `/name`.
     pub namespace: &'a [u8],
-    /// Names of rooms.
+    /// The rooms to include; empty selects the whole namespace.
     pub rooms: Vec<&'a [u8]>,
-    /// Names of rooms.
+    /// The rooms to exclude.
     pub except: Vec<&'a [u8]>,
 }
 
-/// What is done with each of them.
+/// The operation to apply to each selected socket.
 #[derive(Clone, Debug, PartialEq, Eq, Encode, BorrowDecode)]
 pub enum Deed<'a> {
-    /// It is told about, if its id comes after `after`; at most `limit` of them, in the order of ids.
+    /// Lists up to `limit` sockets whose id is greater than `after`, sorted by id.
     List {
-        /// Exclusive; empty = from the first on.
+        /// The exclusive lower bound; empty for the first page.
         after: &'a [u8],
-        /// At most so many.
+        /// The maximum number of sockets to list.
         limit: u32,
     },
-    /// It joins these rooms; answered when it has.
+    /// Joins the sockets to these rooms. The reply is sent when they have joined.
     Join {
-        /// Names of rooms.
+        /// The rooms to include; empty selects the whole namespace.
         rooms: Vec<&'a [u8]>,
     },
-    /// It leaves these rooms.
+    /// Removes the sockets from these rooms.
     Leave {
-        /// Names of rooms.
+        /// The rooms to include; empty selects the whole namespace.
         rooms: Vec<&'a [u8]>,
     },
-    /// It is sent out of its namespace, or (`close`) its connection is closed.
+    /// Disconnects the sockets from their namespace.
     Disconnect {
-        /// With all namespaces.
+        /// Also close the underlying connection, with all of its namespaces.
         close: bool,
     },
-    /// Not they but the rooms they are in are told about: those whose name comes after `after`, at most `limit`, in the order
-    /// of names, each with how many of them are in it (decimal digits).
+    /// Lists up to `limit` rooms of the selected sockets whose name is greater than `after`, sorted by name. Each body
+    /// is the number of selected sockets in the room, in decimal.
     Rooms {
-        /// Exclusive; empty = from the first on.
+        /// The exclusive lower bound; empty for the first page.
         after: &'a [u8],
-        /// At most so many.
+        /// The maximum number of sockets to list.
         limit: u32,
     },
 }
 
-/// What is told about one socket or room.
+/// One entry of a socket or room listing.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Told {
-    /// Its id, or its name.
+    /// The socket's id or the room's name.
     pub id: ByteString,
-    /// The rest. Opaque here.
+    /// The entry's details, opaque to the mesh.
     pub body: ByteString,
 }
 
-/// What a node, or a part of one, did.
+/// The result of a bulk operation on one node or shard.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Done {
-    /// Sockets that were meant.
+    /// The number of selected sockets.
     pub count: u64,
-    /// Joins of them that were refused.
+    /// The number of refused joins.
     pub refused: u64,
-    /// In the order of their ids.
+    /// The listed entries, sorted by id.
     pub sockets: Vec<Told>,
-    /// There are more behind the last of them.
+    /// The listing was truncated: more entries follow the last one.
     pub more: bool,
 }
 
 impl Done {
-    /// The answer's bytes.
+    /// Encodes the reply.
     pub fn encode(&self) -> Bytes {
         let told = self.sockets.iter().map(|told| 6 + told.id.len() + told.body.len()).sum::<usize>();
         let mut out = BytesMut::with_capacity(18 + told);
@@ -92,7 +93,7 @@ impl Done {
         out.put_u64(self.count);
         out.put_u64(self.refused);
         for Told { id, body } in &self.sockets {
-            // Ids have twenty bytes, bodies are bounded by what is told at once.
+            // Neither conversion fails: socket ids have twenty bytes, and bodies are bounded by the page size.
             let (Ok(id_len), Ok(body_len)) = (u16::try_from(id.len()), u32::try_from(body.len())) else { continue };
             out.put_u16(id_len);
             out.put_u32(body_len);
@@ -102,7 +103,7 @@ impl Done {
         out.freeze()
     }
 
-    /// Reads `encode`'s bytes back.
+    /// Decodes a reply.
     pub fn decode(mut bytes: Bytes) -> Result<Done, DecodeError> {
         let version = bytes.try_get_u8().map_err(short)?;
         if version != VERSION {

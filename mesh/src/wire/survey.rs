@@ -1,9 +1,9 @@
-//! One question to the clients of many nodes, and what each node tells about it, message by message.
+//! Broadcasts that collect client acks across nodes: the request ([`Survey`]) and the reports about it.
 //!
-//! A survey goes to every node in a lane; every shard there says first how many clients it asks, then what became of each.
-//! What was told before a node dies is known.
+//! The request goes to every node in a lane. Each shard there first reports how many clients it sent the event to, then
+//! the outcome for each client. Acks reported before a node crashes are therefore not lost.
 //!
-//! Invariants: as in `message`. Layouts, big-endian; a name is `len u16 | bytes`:
+//! The invariants of `message` apply. Layouts, big-endian; a name is `len u16 | bytes`:
 //!
 //! ```text
 //! survey: 0x23 | version u8 | shard u8 | rooms u8 | except u8 | survey u64 | ack id u64 | timeout ms u32 | namespace, rooms…, except… | payload …to the end
@@ -18,83 +18,83 @@ use super::{
     message::DecodeError,
 };
 
-/// First bytes.
+/// The kind bytes of a request and of a report.
 const KIND_SURVEY: u8 = 0x23;
 const KIND_REPORT: u8 = 0x24;
 /// Version of both layouts.
 const VERSION: u8 = 1;
-/// What a report says.
+/// The codes of the report types.
 const ASKED: u8 = 0;
 const ANSWER: u8 = 1;
 const SILENCE: u8 = 2;
 
-/// A question to the clients of a node.
+/// A broadcast to a node's clients that collects their acks.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Survey {
-    /// The shard of the asking node that collects.
+    /// The shard on the requesting node that collects the acks.
     pub shard: u8,
-    /// Its name for it.
+    /// The id that the collecting shard gave this broadcast.
     pub survey: u64,
     /// The ack id in the payload.
     pub id: u64,
-    /// How long clients may take, from the moment this is read.
+    /// The ack timeout, counted from the moment this message is received.
     pub timeout_ms: u32,
     /// `/` or `/name`.
     pub namespace: ByteString,
-    /// Rooms and sockets; none is the whole namespace.
+    /// The target rooms and sockets; empty for the whole namespace.
     pub rooms: Vec<ByteString>,
-    /// Rooms and sockets that are not asked.
+    /// The rooms and sockets to exclude.
     pub except: Vec<ByteString>,
-    /// What the clients receive.
+    /// The encoded packet that the clients receive.
     pub payload: Bytes,
 }
 
-/// What a shard tells about a survey.
+/// A shard's report about a broadcast that collects acks.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Report {
-    /// As in the survey.
+    /// The collecting shard, copied from the request.
     pub shard: u8,
-    /// As in the survey.
+    /// The id of the broadcast, copied from the request.
     pub survey: u64,
-    /// What.
+    /// The content of the report.
     pub what: What,
 }
 
-/// See `Report`.
+/// The content of a [`Report`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum What {
-    /// It asks so many clients; said once, before anything else, by each of the node's `shards`.
+    /// The number of clients that got the event. Each of the node's `shards` sends this once, before its other reports.
     Asked {
         /// Clients of this shard.
         clients: u32,
         /// Shards of the node.
         shards: u8,
     },
-    /// A client answered.
+    /// A client acknowledged the event.
     Answer {
-        /// A JSON array.
+        /// The ack's arguments, as a JSON array.
         json: ByteString,
-        /// What its placeholders point to.
+        /// The binary attachments that the placeholders in `json` refer to.
         attachments: Vec<Bytes>,
     },
-    /// A client did not, and will not.
+    /// A client did not acknowledge the event and no longer will.
     Silence,
 }
 
-/// Either, as read from a lane.
+/// A request or a report, as decoded from a lane.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Said {
-    /// A question.
+    /// A broadcast that collects acks.
     Survey(Survey),
-    /// What became of one.
+    /// A report about such a broadcast.
     Report(Report),
 }
 
 impl Survey {
-    /// The bytes for a lane.
+    /// Encodes the request for a lane.
     ///
-    /// Names longer than their length fields are cut off by the edge's limits long before; here they are clamped so that
-    /// encoding is total.
+    /// Names too long for their length fields are truncated so that encoding cannot fail; the gateway's limits reject
+    /// them earlier.
     pub fn encode(&self) -> Bytes {
         let few = |names: &[ByteString]| u8::try_from(names.len()).unwrap_or(u8::MAX);
         let (rooms, except) = (few(&self.rooms), few(&self.except));
@@ -123,7 +123,7 @@ impl Survey {
 }
 
 impl Report {
-    /// The bytes for a lane.
+    /// Encodes the report for a lane.
     pub fn encode(&self) -> Bytes {
         let mut out = BytesMut::new();
         let what = match self.what {
@@ -139,7 +139,7 @@ impl Report {
                 out.put_u8(*shards);
             }
             What::Answer { json, attachments } => {
-                // A client's packet holds far fewer, and far less, than these fields can say.
+                // The limits on client packets keep the count and the sizes far below the range of these fields.
                 let attachments = &attachments[..attachments.len().min(usize::from(u8::MAX))];
                 out.put_u8(u8::try_from(attachments.len()).unwrap_or(u8::MAX));
                 for bytes in attachments {
@@ -175,7 +175,7 @@ impl Report {
 }
 
 impl Said {
-    /// Whether these are the bytes of one, to be read by `decode`.
+    /// Whether a lane message is a request or a report that `decode` can read.
     pub fn is(bytes: &[u8]) -> bool {
         matches!(bytes.first(), Some(&(KIND_SURVEY | KIND_REPORT)))
     }

@@ -1,15 +1,15 @@
-//! What the three members of a slot say to each other, and its bytes.
+//! The election and replication messages of a slot's replica set, and their encoding.
 //!
-//! `Say` travels inside `Control::Slot`. What the replica has to keep is the one exception: it is the frame that everybody
-//! else gets later, with a head before it, so that the owner encodes each frame once:
+//! A `TermMessage` is sent inside `Control::Slot`. Frames for the replica are the exception: they are the ordinary room
+//! frame behind a short header, so the owner encodes each frame only once:
 //!
 //! ```text
 //! kind u8 (0x25) | version u8 | number of the term u32 | its lineage u64 | frame …to the end
 //! ```
 //!
-//! Invariants: a link is between one life of a node and one of another, so no message carries generations of its own; decoding is
-//! total. A thread that is behind gives what it says to the link there is by now: the next life of whom it means may hear it, and
-//! has to see that it has no seat.
+//! A link connects two specific incarnations, so messages carry no sender or receiver generation. A lagging shard,
+//! however, sends on whichever link is current. A later incarnation may therefore receive a message meant for its
+//! predecessor, and must check that it is in the replica set. Decoding never panics.
 
 use bincode::{BorrowDecode, Encode};
 use bytes::{Buf, BufMut, Bytes, BytesMut};
@@ -18,10 +18,10 @@ use super::message::{DecodeError, Frame, KIND_KEEP};
 use crate::NodeId;
 
 const KEEP_VERSION: u8 = 1;
-/// Bytes before the frame.
+/// The size of the header in front of a replicated frame.
 pub(crate) const KEEP_HEAD: usize = 2 + 4 + 8;
 
-/// One life of a node, from its start to its death.
+/// One incarnation of a node: a process from its start to its exit.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Life {
     /// The node.
@@ -30,103 +30,106 @@ pub struct Life {
     pub generation: u64,
 }
 
-/// The name of a term. The default names none.
+/// Identifies a term. The default value stands for no term.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, Encode, BorrowDecode)]
 pub struct TermId {
-    /// Rises along a lineage; a node never goes back to a lower one.
+    /// Increases within an epoch; a node never returns to a lower number.
     pub number: u32,
-    /// The unbroken history it belongs to.
+    /// The epoch that the term belongs to.
     pub lineage: u64,
 }
 
-/// Who holds the seats. A cluster of fewer than three nodes leaves the last ones empty.
+/// The replica set of a term. In a cluster of fewer than three nodes, the last roles are empty.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Encode, BorrowDecode)]
 pub struct Triple {
-    /// Stamps.
+    /// Assigns offsets.
     pub owner: Life,
-    /// Must hold a frame before anybody is shown it.
+    /// Must hold a frame before the owner commits it.
     pub replica: Option<Life>,
-    /// Only votes.
+    /// Only votes in elections.
     pub witness: Option<Life>,
 }
 
-/// One term. It exists once two members of the one before it have voted for it.
+/// A term of a slot. It is elected once a quorum of the previous term's members has voted for it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Encode, BorrowDecode)]
 pub struct Term {
-    /// Its name.
+    /// The term's id.
     pub id: TermId,
-    /// The term whose members voted; its own id begins a lineage.
+    /// The term whose members elected this one; equal to `id` if this term starts an epoch.
     pub parent: TermId,
-    /// Its seats.
+    /// The term's replica set.
     pub triple: Triple,
 }
 
-/// What members of a slot say to each other.
+/// An election or replication message between the members of a slot.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Encode, BorrowDecode)]
 pub enum Say {
-    /// I am in this term and vote for the next one; will you?
+    /// Requests a vote for `next`, and casts the sender's own.
     Ask {
-        /// The asker's term, for those who have not heard of it.
+        /// The sender's current term, for receivers that do not know it yet.
         term: Term,
-        /// The one it wants.
+        /// The proposed term.
         next: Term,
     },
-    /// This term exists: two members of the one before voted for it.
+    /// Announces that this term has been elected.
     Exists(Term),
-    /// I began this term. To its replica and its witness.
+    /// Owner → replica and witness: the owner has started this term.
     Began {
         /// The term.
         term: Term,
-        /// Frames up to here were shown; those after it I send one by one.
+        /// Frames up to this offset are committed; later ones are replicated one by one.
         from: u64,
-        /// The term that stamped that frame.
+        /// The term in which the frame at `from` got its offset.
         stamped: TermId,
-        /// Frames up to here may have been shown by others.
+        /// Frames up to this offset may have been committed by earlier owners.
         base: u64,
     },
-    /// Replica or witness to owner: I am in this term, and as replica I hold all frames from where it began up to here.
+    /// Replica or witness → owner: the sender has entered this term. A replica also holds every frame from the term's
+    /// start up to `n`.
     Ack {
         /// The term.
         term: TermId,
-        /// The last frame; `None` from one that keeps none.
+        /// The offset of the replica's last frame; `None` if the sender stores no frames.
         n: Option<u64>,
-        /// And all before that too.
+        /// The replica also holds all earlier frames, so it is in sync.
         whole: bool,
     },
-    /// Owner to replica: frames up to here were shown.
+    /// Owner → replica: the commit position.
     Shown {
         /// The owner's term.
         term: TermId,
-        /// The last one.
+        /// The offset of the last committed frame.
         n: u64,
     },
-    /// An owner to the owner of another lineage: yours is the one that stays; may I come over?
+    /// Owner → owner of another epoch, after a partition: the sender yields and requests to merge into the receiver's
+    /// epoch.
     Yield {
         /// The term that ends.
         term: Term,
     },
-    /// Come: this term is above yours.
+    /// Accepts a `Yield`. The surviving term's number is above that of the yielding one.
     Welcome {
-        /// The term that stays.
+        /// The surviving term.
         term: Term,
-        /// What it has of which lineages.
+        /// The epochs that the surviving log has frames of.
         known: Known,
     },
 }
 
-/// Lineages that a slot's book has frames of, the newest last, each with its last `n`; zeros fill it up.
+/// The epochs that a slot's log has frames of, oldest first, each with its last offset; padded with zeros.
 pub type Known = [(u64, u64); KNOWN];
 
-/// So many lineages are told: each needs a failure of two nodes within what history keeps.
+/// The number of epochs in [`Known`]. Each additional epoch needs a failure of two nodes within the history's
+/// retention.
 pub const KNOWN: usize = 8;
 
 impl Triple {
-    /// Those who hold a seat.
+    /// The members of the replica set.
     pub fn members(&self) -> impl Iterator<Item = Life> + use<> {
         [Some(self.owner), self.replica, self.witness].into_iter().flatten()
     }
 
-    /// Whether this life holds a seat.
+    /// Whether this incarnation is in the replica set.
     pub fn has(&self, life: Life) -> bool {
         self.members().any(|member| member == life)
     }
@@ -137,7 +140,7 @@ impl Triple {
     }
 }
 
-/// A frame for the replica. `plain` shares its bytes.
+/// Encodes a frame for the replica. [`plain`] extracts the ordinary frame without copying.
 pub(crate) fn encode_keep(term: TermId, frame: &Frame) -> Bytes {
     let mut out = BytesMut::with_capacity(KEEP_HEAD + frame.size());
     out.put_slice(&[KIND_KEEP, KEEP_VERSION]);
@@ -147,12 +150,12 @@ pub(crate) fn encode_keep(term: TermId, frame: &Frame) -> Bytes {
     out.freeze()
 }
 
-/// The frame as everybody else gets it.
+/// The ordinary room frame inside an encoded frame for the replica.
 pub(crate) fn plain(keep: &Bytes) -> Bytes {
     keep.slice(KEEP_HEAD.min(keep.len())..)
 }
 
-/// Reads what `encode_keep` wrote.
+/// Decodes a frame for the replica, with the term that it was sent in.
 pub(crate) fn decode_keep(mut bytes: Bytes) -> Result<(TermId, Frame), DecodeError> {
     if bytes.len() < KEEP_HEAD {
         return Err(DecodeError::Truncated);

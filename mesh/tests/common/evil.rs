@@ -1,7 +1,7 @@
-//! A peer that speaks the mesh's protocol by hand: it holds whatever key it is given, and says whatever it is told.
+//! A hand-written mesh peer that sends arbitrary bytes with a certificate for any given key.
 //!
-//! Invariants: nothing here comes from the crate's own encoders, so these bytes are a second opinion on the layout; only the
-//! secret of the authority does (`ClusterKey::derive`).
+//! It uses none of the crate's encoders, so it checks the wire layout independently. Only the authority's secret comes
+//! from the crate (`ClusterKey::derive`).
 
 use std::{net::SocketAddr, sync::Arc, time::Duration};
 
@@ -36,7 +36,7 @@ pub(crate) fn frame(kind: u8, body: &[u8]) -> Vec<u8> {
     raw(u32::try_from(body.len()).unwrap(), kind, 1, 0, body)
 }
 
-/// A frame whose header says what it likes.
+/// A frame with arbitrary header fields.
 pub(crate) fn raw(len: u32, kind: u8, version: u8, flags: u16, body: &[u8]) -> Vec<u8> {
     [&len.to_be_bytes()[..], &[kind, version], &flags.to_be_bytes(), body].concat()
 }
@@ -56,7 +56,7 @@ pub(crate) struct Evil {
 }
 
 impl Evil {
-    /// With the certificate of `node`, signed by what follows from `key`.
+    /// An endpoint with the certificate of `node`, signed by the authority derived from `key`.
     pub(crate) fn new(key: &ClusterKey, node: u16) -> Evil {
         let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(1).enable_all().build().unwrap();
         let _inside = runtime.enter();
@@ -70,26 +70,26 @@ impl Evil {
         self.runtime.block_on(async { tokio::time::timeout(Duration::from_secs(20), work).await.unwrap() })
     }
 
-    /// A connection whose handshake has begun.
+    /// Starts a TLS handshake.
     pub(crate) fn dial(&self, addr: SocketAddr) -> Connecting {
         let _inside = self.runtime.enter();
         self.endpoint.connect(addr, "any.starling").unwrap()
     }
 
-    /// A connection whose handshake is over.
+    /// Connects and completes the TLS handshake.
     pub(crate) fn connect(&self, addr: SocketAddr) -> Connection {
         let dialled = self.dial(addr);
         self.run(async { dialled.await.unwrap() })
     }
 
-    /// A connection that greeted as `node`, and its control stream.
+    /// Connects and sends a hello as `node`. Returns the connection and its control stream.
     pub(crate) fn greet(&self, addr: SocketAddr, node: u16, generation: u64) -> (Connection, SendStream) {
         let connection = self.connect(addr);
         let control = self.say(&connection, &frame(HELLO, &hello(1, 1, 4096, node, generation)));
         (connection, control)
     }
 
-    /// Opens a stream and writes these bytes; the connection may be closed for it meanwhile.
+    /// Opens a stream and writes `bytes`, ignoring a failure because the node may close the connection in response.
     pub(crate) fn say(&self, connection: &Connection, bytes: &[u8]) -> SendStream {
         self.run(async {
             let mut stream = connection.open_uni().await.unwrap();
@@ -98,7 +98,7 @@ impl Evil {
         })
     }
 
-    /// The code and words a connection is closed with.
+    /// Waits for the connection to close, and returns its code and reason.
     pub(crate) fn closed(&self, connection: &Connection) -> (u64, String) {
         let error = self.run(connection.closed());
         let ConnectionError::ApplicationClosed(close) = error else { panic!("{error}") };
@@ -106,7 +106,7 @@ impl Evil {
     }
 }
 
-/// What a dialling side of the mesh shows, except that it trusts any server.
+/// The client configuration of a mesh node, except that it trusts any server.
 fn client(key: &ClusterKey, node: u16) -> ClientConfig {
     let wrapped =
         [&[0x30, 0x2e, 2, 1, 0, 0x30, 5, 6, 3, 0x2b, 0x65, 0x70, 4, 0x22, 4, 0x20][..], &key.derive("mesh authority")];
@@ -138,7 +138,7 @@ fn client(key: &ClusterKey, node: u16) -> ClientConfig {
     ClientConfig::new(Arc::new(QuicClientConfig::try_from(config).unwrap()))
 }
 
-/// Takes any server.
+/// A verifier that accepts any server certificate.
 #[derive(Debug)]
 struct Trusting(rustls::crypto::WebPkiSupportedAlgorithms);
 

@@ -1,12 +1,13 @@
-//! Real meshes in threads for integration tests: each with its own runtime, as in production, and a record of its events.
+//! Real meshes for integration tests. Each runs on its own thread and runtime, as in production, and records its
+//! events.
 //!
-//! Invariants: every wait has a deadline and says what it waited for; dropping a node stops it and waits for its thread.
+//! Every wait has a deadline and reports what it waited for. Dropping a node stops it and joins its thread.
 
 #![allow(dead_code, reason = "each test binary uses its own part of this")]
 #![allow(
     clippy::unwrap_used,
     clippy::disallowed_methods,
-    reason = "helpers of tests fail the test; real time is what they wait for"
+    reason = "test helpers panic to fail the test, and wait in real time"
 )]
 
 pub(crate) mod evil;
@@ -30,7 +31,7 @@ use mesh::{ClusterKey, Config, Event, Handler, Mesh, NodeId, Pipe, RequestError,
 use proxy::Proxy;
 use tokio_util::sync::CancellationToken;
 
-/// What a node's handler saw.
+/// The events that a node's handler received.
 #[derive(Debug, Default)]
 pub(crate) struct Seen {
     /// Members of each view.
@@ -47,13 +48,14 @@ pub(crate) struct Seen {
     pub(crate) pipes: Vec<(Bytes, Pipe)>,
 }
 
-/// The handler: records, answers `echo…` requests, keeps `keep…` ones, drops others, and is ready unless it is held.
+/// A handler that records events. It replies to `echo…`, `large…` and `huge…` requests, retains `keep…` requests and
+/// drops the others. A lane is ready unless it is held.
 #[derive(Clone, Default)]
 pub(crate) struct Recorder {
     pub(crate) seen: Arc<Mutex<Seen>>,
     /// One bit per lane that is not ready for frames.
     pub(crate) held: Arc<AtomicU8>,
-    /// Blocks the whole mesh thread at the next readiness question, as a stopped process would.
+    /// Blocks the whole mesh thread in its next call of `ready`, like a paused process.
     pub(crate) frozen: Arc<AtomicBool>,
 }
 
@@ -102,7 +104,7 @@ pub(crate) struct Node {
     pub(crate) mesh: Mesh,
     pub(crate) recorder: Recorder,
     pub(crate) addr: SocketAddr,
-    /// Of its thread, in `/proc`.
+    /// The `/proc` directory of the mesh thread.
     task: PathBuf,
     stop: CancellationToken,
     thread: Option<JoinHandle<Result<(), RunError>>>,
@@ -150,19 +152,19 @@ impl Node {
         node
     }
 
-    /// Asks a node, and waits for the answer.
+    /// Sends a request to a node and waits for the reply.
     pub(crate) fn ask(&self, to: u16, body: impl Into<Bytes>, within: Duration) -> Result<Bytes, RequestError> {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
         runtime.block_on(self.mesh.request(NodeId(to), body.into(), within))
     }
 
-    /// Processor time its thread took so far.
+    /// The CPU time that the mesh thread has used.
     pub(crate) fn cpu(&self) -> Duration {
         let text = std::fs::read_to_string(self.task.join("schedstat")).unwrap();
         Duration::from_nanos(text.split_whitespace().next().unwrap().parse().unwrap())
     }
 
-    /// The nodes of its present view.
+    /// The members of the node's current view.
     pub(crate) fn members(&self) -> Vec<u16> {
         self.mesh.view().members.iter().map(|member| member.node.0).collect()
     }
@@ -172,7 +174,7 @@ impl Node {
         self.recorder.seen.lock().unwrap().links.clone()
     }
 
-    /// Whether the last word about that node is that it is linked with this generation.
+    /// Whether the last link event for `node` was `LinkUp` with this generation.
     pub(crate) fn linked(&self, node: u16, generation: u64) -> bool {
         self.links().iter().rev().find(|(peer, ..)| *peer == node) == Some(&(node, generation, true))
     }
@@ -189,7 +191,7 @@ impl Node {
         thread.join().unwrap()
     }
 
-    /// Stops it as a process end by SIGTERM would, without leaving the cluster first.
+    /// Stops the mesh without leaving the cluster first.
     pub(crate) fn stop(mut self) -> Recorder {
         self.stop.cancel();
         self.thread.take().unwrap().join().unwrap().unwrap();
@@ -231,7 +233,7 @@ pub(crate) fn formed(nodes: &[Node]) -> bool {
     nodes.iter().all(|node| node.members() == all && node.mesh.links().iter().all(is_up))
 }
 
-/// Three nodes that see each other and are linked; how long that took.
+/// Starts three nodes and waits until they are linked. Also returns the time that this took.
 pub(crate) fn three() -> ([Node; 3], Duration) {
     let start = Instant::now();
     let first = Node::join(0, 1, &[]);

@@ -1,7 +1,7 @@
-//! A bad line in front of a node: a UDP proxy that cuts, loses, repeats, delays, reorders and is narrow, as it is told.
+//! A UDP proxy that injects network faults: partitions, loss, duplication, delay, reordering and a bandwidth limit.
 //!
-//! Invariants: seeded, so that a run differs from the next only by scheduling; the two directions are lines of their own; a
-//! line that is narrow drops what its buffer does not hold, as a router does.
+//! Faults are seeded, so runs differ only by scheduling. The two directions are independent. With a bandwidth limit,
+//! datagrams that overflow the queue are dropped, as in a router.
 
 use std::{
     collections::HashMap,
@@ -17,28 +17,28 @@ use std::{
 use tokio::{net::UdpSocket, time::Instant};
 use tokio_util::sync::CancellationToken;
 
-/// Bytes that wait at a narrow place before it drops.
+/// The queue size of the bandwidth limit, in bytes.
 const BUFFER: f64 = 32_768.0;
 
 /// Datagrams that are kept for a replay.
 const RECORDED: usize = 200;
 
-/// What the line does to datagrams; all zero is a good one.
+/// The faults that the proxy applies; the default is a perfect network.
 #[derive(Debug, Default, Clone, Copy)]
 pub(crate) struct Line {
-    /// Nothing passes.
+    /// Drop every datagram.
     pub(crate) cut: bool,
-    /// Per mille that are lost.
+    /// The share of datagrams that are lost, per mille.
     pub(crate) lost: u64,
-    /// Per mille that arrive twice.
+    /// The share of datagrams that are duplicated, per mille.
     pub(crate) repeated: u64,
-    /// Per mille that arrive `late` after their turn.
+    /// The share of datagrams that are reordered by an extra delay, per mille.
     pub(crate) overtaken: u64,
-    /// Time on the way.
+    /// The one-way delay.
     pub(crate) delay: Duration,
-    /// At most this much more, by chance.
+    /// The maximum additional random delay.
     pub(crate) jitter: Duration,
-    /// How late a datagram is that others overtake.
+    /// The extra delay of a reordered datagram.
     pub(crate) late: Duration,
     /// Bytes per second, 0 for no limit.
     pub(crate) rate: u64,
@@ -62,7 +62,7 @@ pub(crate) struct Proxy {
 }
 
 impl Proxy {
-    /// A good line that leads nowhere yet.
+    /// Starts a proxy without faults and without a target.
     pub(crate) fn new(seed: u64) -> Proxy {
         let socket = std::net::UdpSocket::bind("127.0.0.1:0").unwrap();
         socket.set_nonblocking(true).unwrap();
@@ -80,12 +80,12 @@ impl Proxy {
         Proxy { addr, shared, stop, thread: Some(thread) }
     }
 
-    /// Where datagrams go.
+    /// Sets the address that datagrams are forwarded to.
     pub(crate) fn lead_to(&self, target: SocketAddr) {
         *self.shared.target.lock().unwrap() = Some(target);
     }
 
-    /// Changes the line from now on.
+    /// Sets the faults for all following datagrams.
     pub(crate) fn set(&self, line: Line) {
         *self.shared.line.lock().unwrap() = line;
     }
@@ -95,7 +95,7 @@ impl Proxy {
         self.shared.recorded.lock().unwrap().clone()
     }
 
-    /// Datagrams that passed, and those that were lost, repeated or overtaken.
+    /// The number of forwarded datagrams, and the number that were lost, duplicated or reordered.
     pub(crate) fn counts(&self) -> (u64, u64) {
         (self.shared.passed.load(SeqCst), self.shared.spoiled.load(SeqCst))
     }
@@ -110,7 +110,7 @@ impl Drop for Proxy {
     }
 }
 
-/// Takes datagrams of peers; every peer gets a socket of its own towards the node, so that answers find back.
+/// Forwards datagrams from peers. Each peer gets its own socket towards the node, so that replies can be routed back.
 async fn run(front: Arc<UdpSocket>, shared: Arc<Shared>, seed: u64) {
     let mut peers: HashMap<SocketAddr, (Arc<UdpSocket>, Way)> = HashMap::new();
     let mut buffer = vec![0; 65_536];
@@ -131,18 +131,18 @@ async fn run(front: Arc<UdpSocket>, shared: Arc<Shared>, seed: u64) {
 async fn answers(back: Arc<UdpSocket>, front: Arc<UdpSocket>, peer: SocketAddr, mut way: Way) {
     let mut buffer = vec![0; 65_536];
     loop {
-        // An error is a port that was closed for a moment.
+        // An error only means that the port was briefly closed.
         if let Ok((len, _)) = back.recv_from(&mut buffer).await {
             way.pass(&buffer[..len], &front, peer);
         }
     }
 }
 
-/// One direction for one peer.
+/// One direction of one peer's path through the proxy.
 struct Way {
     shared: Arc<Shared>,
     random: u64,
-    /// When the narrow place has sent what it holds.
+    /// The time at which the bandwidth limit's queue will be empty.
     free_at: Instant,
 }
 
@@ -195,7 +195,7 @@ impl Way {
         });
     }
 
-    /// How long a datagram waits at the narrow place; `None` when there is no room.
+    /// A datagram's delay from the bandwidth limit; `None` if the queue is full.
     fn queue(&mut self, len: usize, rate: u64) -> Option<Duration> {
         if rate == 0 {
             return Some(Duration::ZERO);

@@ -1,6 +1,6 @@
-//! What fails: the network, once, and a node.
+//! Failure steps of the merge model: one network partition, and node crashes.
 //!
-//! Invariant: a crash forgets all that the node knew, and its disk all or nothing.
+//! A crash erases the node's memory. Its disk either survives completely or is lost completely.
 
 use super::{
     rules::{Action, Heal, Steps},
@@ -8,7 +8,7 @@ use super::{
 };
 
 impl Heal {
-    /// One cut, its end, and a crash.
+    /// Adds the steps that start the partition, end it, or crash a node.
     pub(super) fn fail(&self, state: &State, steps: &mut Steps) {
         if state.cut != 0 {
             steps.push((Action::Reunite, State { cut: 0, ..*state }));
@@ -21,7 +21,8 @@ impl Heal {
             steps.push((Action::Crash { node, disk: true }, crashed(state, node, disk)));
             if disk != 0 {
                 let mut next = crashed(state, node, 0);
-                // What nobody else has, or had to have, is promised to nobody any more.
+                // The durability guarantee ends for unreplicated messages on the lost disk, and for messages that no
+                // node holds.
                 next.public &= !(disk & next.lone) & next.held();
                 steps.push((Action::Crash { node, disk: false }, next));
             }
@@ -29,7 +30,7 @@ impl Heal {
     }
 }
 
-/// A node starts again, with that on its disk.
+/// The state after `node` restarts with the messages `disk` on its disk.
 fn crashed(state: &State, node: u8, disk: u8) -> State {
     let mut next = *state;
     next.crashes += 1;

@@ -1,30 +1,30 @@
-//! Mistakes that are easily made at a heal: the search has to find each.
+//! Bugs injected into the merge model. The search must find each one.
 //!
-//! Invariant: a flaw changes one rule and nothing else.
+//! Each bug changes exactly one rule.
 
-/// One mistake in the rules.
+/// A bug injected into one rule.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Flaw {
-    /// What an owner that gives way brings is always given to members as something new.
+    /// Messages merged from a yielding owner are always delivered as new.
     PastIsNews,
-    /// An owner does not count who left it for another lineage.
+    /// An owner does not track the nodes that left it for another lineage.
     LeaversAreForgotten,
-    /// An owner shows a publish that went to another lineage before as something new.
+    /// An owner delivers a publish as new although it was sent to another lineage before.
     ElsewhereIsForgotten,
-    /// Whoever comes to an owner is told of a room that ends before what was brought to it.
+    /// A node that joins an owner starts at a position before the messages merged into that owner.
     NewcomersAreEarly,
-    /// What is brought does not keep the name of its publish.
+    /// A merged message loses its publish id.
     AnotherName,
-    /// An owner steps down when the other one has stamped what it brought, and not only when that was shown.
+    /// An owner steps down as soon as the other owner has appended its messages, before they are committed.
     GoesOverEarly,
-    /// Who took over and gives way brings only what it has shown itself.
+    /// A yielding successor merges only the frames that it committed itself.
     HeirBringsItsDisk,
-    /// Whoever comes back follows an owner and forgets its disk.
+    /// A node discards the messages on its disk when it subscribes to an owner.
     DiskIsForgotten,
 }
 
 impl Flaw {
-    /// All of them.
+    /// Every injected bug.
     pub(crate) const ALL: [Flaw; 8] = [
         Flaw::PastIsNews,
         Flaw::LeaversAreForgotten,

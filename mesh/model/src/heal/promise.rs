@@ -1,6 +1,7 @@
-//! What must hold at every moment of a heal, and what must be possible.
+//! Safety invariants and reachability goals of the merge model.
 //!
-//! Invariant: promises are judged from what members were given, and from who still has what anybody was shown.
+//! Invariants are checked against the messages delivered to room members and the nodes that still hold each committed
+//! message.
 
 use super::{
     rules::{Action, Bounds, Heal, Steps},
@@ -9,33 +10,33 @@ use super::{
 };
 use crate::search::World;
 
-/// A promise that a state breaks.
+/// A violated invariant.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Broken {
-    /// A member was given a message twice.
+    /// A message was delivered to a member twice.
     ShownTwice,
-    /// A log has a message twice.
+    /// A log contains a message twice.
     KeptTwice,
-    /// Nobody has a message any more that somebody was shown.
+    /// A committed message is no longer on any node.
     Lost,
-    /// All are together again, nobody has anything to bring, and the owner lacks a message that somebody was shown.
+    /// The partition has ended and the merge is finished, but the owner lacks a committed message.
     NotBrought,
 }
 
-/// Something that has to be possible.
+/// A situation that the search must reach, to show that the model is not vacuous.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Goal {
-    /// After a cut in which both sides wrote, all follow one owner, which has everything.
+    /// After a partition with writes on both sides, all nodes subscribe to one owner that has every message.
     Healed,
-    /// What an owner brought was given to a member as something new.
+    /// A merged message was delivered to a member as new.
     News,
-    /// A member was told of a gap in place of a message that he had been given in another lineage.
+    /// A member received a gap instead of a message that it had received in another lineage.
     GapInstead,
-    /// A publish that was lost on its way to another lineage before was news there after the heal.
+    /// A publish that was lost on its way to another lineage was delivered there as new after the merge.
     Settled,
-    /// A follower went over behind the owner that brought everything.
+    /// A subscriber followed its owner into the other lineage after the merge.
     WentBehind,
-    /// The disk of a node that had died was the only one to have a message, and the owner got it.
+    /// A message that existed only on the disk of a crashed node reached the owner.
     DiskAlone,
 }
 
@@ -103,15 +104,15 @@ impl World for Heal {
 
     fn title(&self) -> String {
         let Bounds { nodes, messages, lineages, crashes } = self.bounds;
-        format!("{nodes} nodes, {messages} messages, {lineages} lineages, 1 cut, {crashes} crash")
+        format!("{nodes} nodes, {messages} messages, {lineages} lineages, 1 partition, {crashes} crash")
     }
 
     fn sentence(broken: Broken) -> &'static str {
         match broken {
-            Broken::ShownTwice => "a member is given a message twice",
-            Broken::KeptTwice => "a log has a message twice",
-            Broken::Lost => "nobody has a message any more that somebody was shown",
-            Broken::NotBrought => "all are together again, and the owner lacks a message that somebody was shown",
+            Broken::ShownTwice => "a message is delivered to a member twice",
+            Broken::KeptTwice => "a log contains a message twice",
+            Broken::Lost => "a committed message is no longer on any node",
+            Broken::NotBrought => "the merge is finished, but the owner lacks a committed message",
         }
     }
 
@@ -120,7 +121,7 @@ impl World for Heal {
     }
 }
 
-/// The owner that all follow, if nobody has anything to bring any more.
+/// The owner that all nodes subscribe to, if the merge is finished.
 fn rests(state: &State) -> Option<u8> {
     let owner = (0..state.size).find(|node| state.leads(*node))?;
     let lineage = state.node(owner).lineage;

@@ -1,7 +1,9 @@
-//! What happens when a slot has several lineages, as every step that any node may take.
+//! The rules of the merge model: every step that any node may take while a slot has several lineages.
 //!
-//! Invariants: a lineage has one owner that can show anything new, and whoever leads it next has all that was shown (the other
-//! search, `crate::rules`, proves both); a node leaves an owner only if it cannot reach it, if that life is over, or if the owner went first.
+//! Assumptions:
+//! - Only one owner per lineage can commit new frames, and its successor has every committed frame. The term model
+//!   verifies both.
+//! - A node leaves an owner only if that owner is unreachable, has crashed, or has joined another lineage first.
 
 use super::{
     flaw::Flaw,
@@ -9,24 +11,24 @@ use super::{
     state::{Entry, Log, MESSAGES, NODES, NONE, Node, Publish, Replica, Role, State},
 };
 
-/// What is searched. There is one cut at most.
+/// The limits of a search. There is at most one partition.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Bounds {
     pub(crate) nodes: u8,
     pub(crate) messages: u8,
-    /// Lineages, the first one included.
+    /// The number of lineages, including the first one.
     pub(crate) lineages: u8,
     pub(crate) crashes: u8,
 }
 
-/// The rules, or the rules with one mistake in them.
+/// The merge model, optionally with one injected bug.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Heal {
     pub(crate) bounds: Bounds,
     pub(crate) flaw: Option<Flaw>,
 }
 
-/// One step.
+/// One step of the merge model.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Action {
     Send {
@@ -56,7 +58,7 @@ pub(crate) enum Action {
     Begin {
         node: u8,
     },
-    /// `behind` the owner that it had, which went there first.
+    /// `node` subscribes to `owner`; `behind` is set if its previous owner joined that lineage first.
     Follow {
         node: u8,
         owner: u8,
@@ -78,14 +80,14 @@ pub(crate) enum Action {
         side: u8,
     },
     Reunite,
-    /// Memory is gone, and the disk, too, or all of it is there.
+    /// The node loses its memory. Its disk survives if `disk` is set.
     Crash {
         node: u8,
         disk: bool,
     },
 }
 
-/// The steps of one state are collected here.
+/// The steps possible in one state, each with its resulting state.
 pub(crate) type Steps = Vec<(Action, State)>;
 
 impl Heal {
@@ -93,7 +95,7 @@ impl Heal {
         self.flaw == Some(flaw)
     }
 
-    /// One lineage: the first node leads, the second is its replica, the others follow.
+    /// The initial state: one lineage with node 0 as owner, node 1 as replica and the other nodes as subscribers.
     pub(super) fn first(&self) -> State {
         let follower = Node { lineage: 0, owner: 0, ..Node::EMPTY };
         let mut nodes = [follower; NODES];
@@ -115,7 +117,7 @@ impl Heal {
         }
     }
 
-    /// Every step that can be taken in `state`, with where it leads.
+    /// Fills `steps` with every step possible in `state` and its resulting state.
     pub(super) fn all_steps(&self, state: &State, steps: &mut Steps) {
         steps.clear();
         for node in 0..self.bounds.nodes {
@@ -135,7 +137,8 @@ impl Heal {
         steps.iter_mut().for_each(|(_, next)| next.tidy());
     }
 
-    /// A message goes to the owner that its publisher knows, for the first time or because there was no answer; or it is lost.
+    /// A publisher sends a message to the owner that it knows, for the first time or as a retry. The message may be
+    /// lost.
     fn publish(&self, state: &State, node: u8, steps: &mut Steps) {
         let Node { lineage, owner, at, .. } = *state.node(node);
         if owner == NONE {
@@ -169,14 +172,14 @@ impl Heal {
         }
     }
 
-    /// Whoever else a publish was sent to may have shown it.
+    /// The log entry for a publish. It is history if it was also sent to another lineage, which may have delivered it.
     fn stamp(&self, message: u8, lineage: u8, publish: Publish) -> Entry {
         let others = publish.sent & !(1 << lineage);
         let doubt = if others.count_ones() == 1 { u8::try_from(others.trailing_zeros()).unwrap_or(NONE) } else { NONE };
         Entry { message, past: others != 0 && !self.has(Flaw::ElsewhereIsForgotten), doubt }
     }
 
-    /// A replica goes on with the lineage, and somebody else keeps what it stamps.
+    /// A replica takes over within its lineage and picks a subscriber as the new replica.
     fn take_over(&self, state: &State, node: u8, steps: &mut Steps) {
         let Node { role, lineage, owner, fenced, log, base, at, .. } = *state.node(node);
         if role != Role::Copies || fenced || log.len() < base || !state.is_orphan(node) {
@@ -195,7 +198,7 @@ impl Heal {
         }
     }
 
-    /// An owner whose replica does not answer, or that has none, finds another.
+    /// An owner whose replica is missing or does not respond picks a new one.
     fn replace(&self, state: &State, node: u8, steps: &mut Steps) {
         let Node { lineage, replica, log, shown, base, into, .. } = *state.node(node);
         if !state.leads(node) || into != NONE || state.is_copied(node) {
@@ -214,22 +217,22 @@ impl Heal {
         }
     }
 
-    /// Somebody within reach in the same lineage who keeps nothing of it.
+    /// A reachable node in the same lineage that is neither owner nor replica.
     fn follower(&self, state: &State, node: u8, lineage: u8) -> Option<u8> {
         let follows = |other: &u8| state.node(*other).role == Role::Follows && state.node(*other).lineage == lineage;
         (0..self.bounds.nodes).filter(|other| *other != node && state.reaches(node, *other)).find(follows)
     }
 
-    /// Goes on alone, with a lineage of its own.
+    /// A node starts a new lineage alone.
     fn begin(&self, state: &State, node: u8, steps: &mut Steps) {
         let Node { role, lineage, fenced, into, at, .. } = *state.node(node);
         let owners = || (0..self.bounds.nodes).filter(|other| state.leads(*other) && state.reaches(node, *other));
-        // Who can hear of it goes on with its own lineage.
+        // A node that can reach an owner of its lineage stays in that lineage.
         let ended = || owners().all(|owner| state.node(owner).lineage != lineage);
         let leads_or_may = |other: &u8| state.node(*other).role != Role::Follows && state.reaches(node, *other);
         let may = match role {
             Role::Leads if fenced => ended(),
-            // Perhaps nobody who had a vote is within reach.
+            // All other voters may be unreachable.
             Role::Leads => into == NONE && state.node(node).replica != Replica::Alone && !state.is_copied(node),
             Role::Copies => (fenced || state.is_orphan(node)) && ended(),
             Role::Follows => state.is_orphan(node) && !(0..self.bounds.nodes).any(|other| leads_or_may(&other)),
@@ -241,7 +244,7 @@ impl Heal {
         self.leave(&mut next, node);
         let me = next.node_mut(node);
         if role != Role::Leads {
-            // Whom the owner before showed them, nobody knows here.
+            // This node does not know which members received these frames from the previous owner.
             (me.shown, me.parted) = (at.min(me.log.len()), me.log.len());
         }
         let (shown, parted) = (me.shown, me.parted);
@@ -249,7 +252,7 @@ impl Heal {
             entry.past |= place < parted;
         }
         if me.log.len() == 0 {
-            // It looks through its disk before it stamps anything.
+            // The node loads the messages from its disk before it appends new ones.
             for message in (0..self.bounds.messages).filter(|message| me.disk >> message & 1 == 1) {
                 me.log.push(Entry { message, past: true, doubt: NONE });
             }
@@ -262,8 +265,9 @@ impl Heal {
         steps.push((Action::Begin { node }, next));
     }
 
-    /// Goes over to an owner: in the same lineage always; in another one if nobody here has what could be lost by it, and
-    /// the member was shown by nobody who still may bring it.
+    /// A node subscribes to an owner. This is always allowed within a lineage. Across lineages, the node must hold
+    /// nothing that would be lost, and its previous owner must not be able to merge messages that its member already
+    /// received.
     fn follow(&self, state: &State, node: u8, owner: u8, steps: &mut Steps) {
         let (me, other) = (state.node(node), state.node(owner));
         let same = me.lineage == other.lineage;
@@ -282,7 +286,7 @@ impl Heal {
         let mut next = *state;
         self.leave(&mut next, node);
         next.node_mut(node).follow(owner, lineage, at);
-        // What has no answer is sent again before anything else is heard.
+        // Pending publishes are resent before anything else is received.
         for publish in next.publishes.iter_mut().filter(|publish| publish.by == node) {
             publish.sent |= 1 << lineage;
         }
@@ -292,7 +296,8 @@ impl Heal {
         steps.push((Action::Follow { node, owner, behind: went && !same }, next));
     }
 
-    /// Who leaves an owner was shown what that has shown. It notices, or is told, before it gives way to anybody.
+    /// Records at the old owner how far the leaving node has read. The owner detects this, or is notified, before it
+    /// yields.
     fn leave(&self, state: &mut State, node: u8) {
         let Node { owner, lineage, at, .. } = *state.node(node);
         if ![NONE, node].contains(&owner) && !self.has(Flaw::LeaversAreForgotten) {
@@ -303,14 +308,15 @@ impl Heal {
         }
     }
 
-    /// An owner gives way to that of another lineage: it brings what the other lacks, and goes over when all of it was shown there.
+    /// An owner yields to the owner of another lineage: it sends the frames that the other lacks, and steps down once
+    /// they are all committed there.
     fn bring(&self, state: &State, node: u8, to: u8, steps: &mut Steps) {
         let (me, other) = (state.node(node), state.node(to));
         let may = state.leads(node) && state.leads(to) && me.lineage != other.lineage && other.into == NONE;
         if !may || ![NONE, to].contains(&me.into) || me.disk != 0 {
             return;
         }
-        // What the owner before may have shown is on no disk here, if it was not shown again yet.
+        // Frames that the previous owner may have committed are not on this node's disk until they are committed again.
         let upto = if self.has(Flaw::HeirBringsItsDisk) { me.shown } else { me.heritage() };
         let (mine, theirs) = (me.log.messages(0..upto), other.log.all());
         let again = self.has(Flaw::AnotherName) && me.into == NONE;
@@ -339,7 +345,8 @@ impl Heal {
     }
 }
 
-/// A disk is offered to the owner: what it lacks becomes history there. Then the disk is written anew.
+/// A node offers the messages on its disk to the owner, which appends the missing ones as history. The disk is then
+/// cleared.
 fn offer(state: &State, node: u8, steps: &mut Steps) {
     let Node { disk, owner, lineage, .. } = *state.node(node);
     if disk == 0 || state.is_orphan(node) || !state.leads(owner) || state.node(owner).lineage != lineage {
@@ -359,7 +366,7 @@ fn offer(state: &State, node: u8, steps: &mut Steps) {
 }
 
 impl Node {
-    /// Becomes the replica of an owner in its lineage, which says up to where frames may have been shown before.
+    /// Becomes the replica of `owner`. Frames up to `base` may have been committed before.
     fn copy(&mut self, owner: u8, log: Log, base: u8) {
         (self.role, self.owner, self.fenced, self.log, self.base) = (Role::Copies, owner, false, log, base);
     }

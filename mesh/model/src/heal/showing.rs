@@ -1,13 +1,13 @@
-//! How a frame comes to people: kept by the replica, shown by the owner, given to members in order.
+//! The path of a frame in the merge model: replicated, committed by the owner, then delivered to members in order.
 //!
-//! Invariant: an owner shows nothing that its replica lacks, and nothing while it gives way.
+//! An owner commits only frames that its replica holds, and commits nothing while it yields to another owner.
 
 use super::{
     rules::{Action, Steps},
     state::{NONE, Node, Publish, Replica, Role, State},
 };
 
-/// A replica takes the next frame of its owner; a follower is shown what its owner has shown.
+/// A replica receives its owner's next frame, or a node delivers the next committed frame to its member.
 pub(super) fn keep(state: &State, node: u8, steps: &mut Steps) {
     let Node { role, lineage, owner, log, at, .. } = *state.node(node);
     if role == Role::Leads || state.is_orphan(node) || state.node(owner).lineage != lineage {
@@ -27,7 +27,7 @@ pub(super) fn keep(state: &State, node: u8, steps: &mut Steps) {
     }
 }
 
-/// An owner shows what its replica holds.
+/// An owner commits the next frame that its replica holds.
 pub(super) fn show(state: &State, node: u8, steps: &mut Steps) {
     let Node { log, shown, replica, into, .. } = *state.node(node);
     let held = match replica {

@@ -1,27 +1,29 @@
-//! What the nodes of a slot hold when its lineages meet, and what their members were shown.
+//! The state of the merge model: what each node holds, and which messages its member has received.
 //!
-//! Invariant: what a node knows is in [`Node`]; a lineage is only a number. There is one member on each node, and it is in the room.
+//! A node's knowledge is in [`Node`], and a lineage is only a number. Each node has exactly one client, which is a
+//! member of the room.
 
 use std::ops::Range;
 
-/// Nodes at most.
+/// The maximum number of nodes.
 pub(crate) const NODES: usize = 4;
-/// Messages at most.
+/// The maximum number of messages.
 pub(crate) const MESSAGES: usize = 3;
-/// No node, no lineage.
+/// Marks an absent node or lineage.
 pub(crate) const NONE: u8 = u8::MAX;
 
 /// A message in a log.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Entry {
     pub(crate) message: u8,
-    /// It is history and nothing new: members are told of a gap in its place.
+    /// The message is history only: members receive a gap instead of it.
     pub(crate) past: bool,
-    /// The lineage that it was sent to before this one, if there is just one: who leads that knows whether it was shown there.
+    /// The lineage that the message was sent to before, if there is exactly one. Its owner knows whether it was
+    /// committed there.
     pub(crate) doubt: u8,
 }
 
-/// What an owner stamped, or a replica keeps of that. There is room for one message too many, so that it can be seen.
+/// An owner's log, or a replica's copy of it. It has one spare entry so that a duplicate can be detected.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Log {
     entries: [Entry; MESSAGES + 1],
@@ -33,7 +35,7 @@ impl Log {
         &self.entries[..usize::from(self.len)]
     }
 
-    /// Those behind place `from`, to be changed.
+    /// The entries from index `from` on.
     pub(crate) fn behind(&mut self, from: u8) -> &mut [Entry] {
         &mut self.entries[usize::from(from.min(self.len))..usize::from(self.len)]
     }
@@ -53,7 +55,7 @@ impl Log {
         log
     }
 
-    /// The messages at those places, as bits.
+    /// The messages at these indices, as a bit set.
     pub(crate) fn messages(&self, places: Range<u8>) -> u8 {
         let places = usize::from(places.start)..usize::from(places.end.min(self.len));
         self.entries[places].iter().fold(0, |all, entry| all | 1 << entry.message)
@@ -64,24 +66,24 @@ impl Log {
     }
 }
 
-/// A node's part in the slot.
+/// A node's role in the slot.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Role {
-    /// It stamps.
+    /// The node appends frames to the log.
     Leads,
-    /// It keeps what its owner stamps.
+    /// The node stores a copy of its owner's log.
     Copies,
-    /// Its member is shown what an owner shows.
+    /// The node only delivers committed frames to its member.
     Follows,
 }
 
-/// Who has to hold a frame before an owner shows it.
+/// The node that must hold a frame before the owner commits it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Replica {
-    /// Nobody: it is alone.
+    /// The owner has no replica.
     Alone,
     Is(u8),
-    /// One that died.
+    /// The replica has crashed.
     Dead,
 }
 
@@ -89,28 +91,28 @@ pub(crate) enum Replica {
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Node {
     pub(crate) role: Role,
-    /// The lineage it is in; [`NONE`] after a start.
+    /// The node's lineage; [`NONE`] after a restart.
     pub(crate) lineage: u8,
-    /// Whose term it is in, perhaps its own; [`NONE`] = that life is over.
+    /// The owner of the node's term, possibly the node itself; [`NONE`] if that owner has crashed.
     pub(crate) owner: u8,
-    /// The others of its triple went on without it: it gets no votes, and no acks.
+    /// The rest of the replica set has moved on without this node, so it gets no votes and no acks.
     pub(crate) fenced: bool,
-    /// As owner or as replica.
+    /// The log of an owner or a replica.
     pub(crate) log: Log,
-    /// As owner: the frames up to here were shown.
+    /// For an owner: the commit position.
     pub(crate) shown: u8,
-    /// Those up to here may have been before this owner, by whomever.
+    /// Frames up to this position may have been committed by an earlier owner.
     pub(crate) base: u8,
-    /// As owner: those up to here may have been shown to who is in another lineage by now.
+    /// For an owner: frames up to this position may have been delivered to members that are now in another lineage.
     pub(crate) parted: u8,
     pub(crate) replica: Replica,
-    /// As owner: to whom it gives way, and brings what it has.
+    /// For an owner: the other owner that it is merging its log into.
     pub(crate) into: u8,
-    /// The member's place in the lineage.
+    /// The member's position in the lineage.
     pub(crate) at: u8,
-    /// What the member was given, as bits.
+    /// The messages delivered to the member, as a bit set.
     pub(crate) given: u8,
-    /// Messages on disk of which no owner was asked whether it has them.
+    /// Messages on disk that have not been offered to an owner yet, as a bit set.
     pub(crate) disk: u8,
 }
 
@@ -132,60 +134,60 @@ impl Node {
         disk: 0,
     };
 
-    /// What of its log is on disk.
+    /// The messages of the node's log that are on its disk.
     pub(crate) fn stored(&self) -> u8 {
         match self.role {
             Role::Leads => self.log.messages(0..self.shown),
-            // A replica's store gets what it knows was shown.
+            // A replica stores only the frames that it knows to be committed.
             Role::Copies => self.log.messages(0..self.at),
             Role::Follows => 0,
         }
     }
 
-    /// As owner: up to where it was shown, by this one or by the one before.
+    /// For an owner: the position up to which it or its predecessor committed frames.
     pub(crate) fn heritage(&self) -> u8 {
         self.shown.max(self.parted)
     }
 
-    /// Goes over to an owner. What it wrote until then nobody may have but its disk.
+    /// Subscribes to `owner`. The messages stored so far stay on disk, because no other node may have them.
     pub(crate) fn follow(&mut self, owner: u8, lineage: u8, at: u8) {
         let (given, disk) = (self.given, self.disk | self.stored());
         *self = Node { owner, lineage, at, given, disk, ..Node::EMPTY };
     }
 }
 
-/// A message that its publisher got no answer for.
+/// A publish whose publisher has not received a reply.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Publish {
-    /// [`NONE`] = it was answered, or its publisher died.
+    /// The publishing node; [`NONE`] after the reply, or if the publisher crashed.
     pub(crate) by: u8,
-    /// Lineages whose owners it was sent to, as bits.
+    /// The lineages whose owners the message was sent to, as a bit set.
     pub(crate) sent: u8,
 }
 
 impl Publish {
-    /// It is of no interest, or not any more.
+    /// A publish that is not pending.
     pub(crate) const ANSWERED: Publish = Publish { by: NONE, sent: 0 };
 }
 
-/// One moment of the slot.
+/// One state of the merge model.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct State {
     pub(crate) nodes: [Node; NODES],
-    /// How many of them there are.
+    /// The number of nodes in use.
     pub(crate) size: u8,
     pub(crate) publishes: [Publish; MESSAGES],
     pub(crate) published: u8,
     pub(crate) lineages: u8,
-    /// Nodes on one side of a cut, as bits; 0 = there is none.
+    /// The nodes on one side of the partition, as a bit set; 0 if there is no partition.
     pub(crate) cut: u8,
     pub(crate) cuts: u8,
     pub(crate) crashes: u8,
-    /// Messages that anybody was shown, as bits.
+    /// The messages committed in any lineage, as a bit set.
     pub(crate) public: u8,
-    /// Those of them that no owner with a replica has shown: what happens to the disk of one that is alone happens to them.
+    /// The committed messages that were never replicated. They are lost if their owner's disk is lost.
     pub(crate) lone: u8,
-    /// Somebody was given a message again.
+    /// A message was delivered to the same member twice.
     pub(crate) repeated: bool,
 }
 
@@ -198,7 +200,7 @@ impl State {
         &mut self.nodes[usize::from(node)]
     }
 
-    /// What anybody has, as bits.
+    /// The messages that any node holds, as a bit set.
     pub(crate) fn held(&self) -> u8 {
         self.nodes.iter().fold(0, |held, node| held | node.log.all() | node.disk)
     }
@@ -207,18 +209,18 @@ impl State {
         (self.cut >> one ^ self.cut >> other) & 1 == 0
     }
 
-    /// Whether `node` is an owner that two of three believe in.
+    /// Whether `node` is an owner that has not been fenced.
     pub(crate) fn leads(&self, node: u8) -> bool {
         self.node(node).role == Role::Leads && !self.node(node).fenced
     }
 
-    /// Whether `node` cannot reach the owner whose term it is in.
+    /// Whether the owner of `node` has crashed or is unreachable.
     pub(crate) fn is_orphan(&self, node: u8) -> bool {
         let owner = self.node(node).owner;
         owner == NONE || !self.reaches(node, owner)
     }
 
-    /// Whether the replica of `node` holds what that stamps.
+    /// Whether `node` has a reachable replica that accepts its frames.
     pub(crate) fn is_copied(&self, node: u8) -> bool {
         let Node { replica: Replica::Is(replica), lineage, .. } = *self.node(node) else { return false };
         let copy = self.node(replica);
@@ -226,7 +228,7 @@ impl State {
         copies && self.reaches(node, replica)
     }
 
-    /// What everybody finds out sooner or later: who gives way to an owner that is none any more begins anew with another.
+    /// Aborts each merge whose target is no longer a reachable owner, as every node eventually would.
     pub(crate) fn tidy(&mut self) {
         for node in 0..self.nodes.len() {
             let into = self.nodes[node].into;
@@ -237,7 +239,7 @@ impl State {
         }
     }
 
-    /// Gives the member of `node` what stands at its place, and goes on behind it.
+    /// Delivers `entry` to the member of `node` and advances the member's position.
     pub(crate) fn give(&mut self, node: u8, entry: Entry) {
         let me = self.node_mut(node);
         let bit = 1 << entry.message;
@@ -249,7 +251,7 @@ impl State {
         }
     }
 
-    /// A name of the state.
+    /// A hash of the state.
     pub(crate) fn fingerprint(&self) -> u64 {
         let mut bytes = Vec::with_capacity(128);
         bytes.extend([self.published, self.lineages, self.cut, self.cuts, self.crashes, self.public]);

@@ -1,21 +1,19 @@
-//! The steps of a heal in words.
-//!
-//! Invariant: a sentence says who does what; numbers count messages and lineages.
+//! Describes the steps of the merge model for the report. Nodes are letters; messages and lineages are numbers.
 
 use super::{rules::Action, state::State};
 use crate::words::name;
 
-/// One step; `state` is where it led.
+/// Describes a step; `state` is its result.
 pub(super) fn told(action: Action, state: &State) -> String {
     let lineage = |node: u8| state.node(node).lineage;
     let newest = |node: u8| match state.node(node).log.entries().last() {
         Some(entry) if entry.past => "as history",
-        Some(_) | None => "as something new",
+        Some(_) | None => "as a new message",
     };
     let place =
         |node: u8| match state.node(state.node(node).owner).log.entries().get(usize::from(state.node(node).at) - 1) {
-            Some(entry) if entry.past => format!("told of a gap in place of message {}", entry.message),
-            Some(entry) => format!("given message {}", entry.message),
+            Some(entry) if entry.past => format!("sent a gap instead of message {}", entry.message),
+            Some(entry) => format!("sent message {}", entry.message),
             None => String::new(),
         };
     match action {
@@ -24,38 +22,43 @@ pub(super) fn told(action: Action, state: &State) -> String {
         }
         Action::Send { node, message, arrives: true } => {
             let owner = state.node(node).owner;
-            format!("{} stamps message {message} of {} {}", name(owner), name(node), newest(owner))
+            format!("{} appends message {message} from {} {}", name(owner), name(node), newest(owner))
         }
-        Action::Answer { message } => format!("the publisher of message {message} hears that it was shown"),
+        Action::Answer { message } => format!("the publisher of message {message} learns that it was committed"),
         Action::Copy { node } => {
-            format!("{} keeps {} frames of {}", name(node), state.node(node).log.len(), name(state.node(node).owner))
+            format!(
+                "{} has replicated {} frames of {}",
+                name(node),
+                state.node(node).log.len(),
+                name(state.node(node).owner)
+            )
         }
-        Action::Show { node } => format!("{} shows a frame; its own member is {}", name(node), place(node)),
+        Action::Show { node } => format!("{} commits a frame; its own member is {}", name(node), place(node)),
         Action::Deliver { node } => format!("the member of {} is {}", name(node), place(node)),
         Action::TakeOver { node } => format!("{} takes over lineage {}", name(node), lineage(node)),
-        Action::Replace { node, with } => format!("{} has {} as its replica from now on", name(node), name(with)),
-        Action::Begin { node } => format!("{} goes on alone with lineage {}", name(node), lineage(node)),
+        Action::Replace { node, with } => format!("{} makes {} its replica", name(node), name(with)),
+        Action::Begin { node } => format!("{} starts lineage {} alone", name(node), lineage(node)),
         Action::Follow { node, owner, behind } => {
-            let how = if behind { "goes with its owner and" } else { "goes over and" };
-            format!("{} {how} follows {} in lineage {}", name(node), name(owner), lineage(node))
+            let how = if behind { "follows its owner and" } else { "leaves its owner and" };
+            format!("{} {how} subscribes to {} in lineage {}", name(node), name(owner), lineage(node))
         }
         Action::Bring { node, to, message } => {
             format!(
-                "{} gives way and brings message {message} to {}, which stamps it {}",
+                "{} yields and sends message {message} to {}, which appends it {}",
                 name(node),
                 name(to),
                 newest(to)
             )
         }
-        Action::GoOver { node, to } => format!("{} has brought everything and follows {}", name(node), name(to)),
-        Action::Offer { node } => format!("the disk of {} is compared with what its owner has", name(node)),
+        Action::GoOver { node, to } => format!("{} has merged its log and subscribes to {}", name(node), name(to)),
+        Action::Offer { node } => format!("{} offers the messages on its disk to its owner", name(node)),
         Action::Cut { side } => {
             let cut: String = (0..state.size).filter(|node| side >> node & 1 == 1).map(name).collect();
-            format!("the network is cut between {cut} and the others")
+            format!("the network is partitioned between {cut} and the other nodes")
         }
-        Action::Reunite => "the cut is over".to_owned(),
+        Action::Reunite => "the partition ends".to_owned(),
         Action::Crash { node, disk } => {
-            format!("{} dies and starts again {} its disk", name(node), if disk { "with" } else { "without" })
+            format!("{} crashes and restarts {} its disk", name(node), if disk { "with" } else { "without" })
         }
     }
 }

@@ -1,10 +1,10 @@
-//! What `cargo xtask sim members` runs: tests that are ignored otherwise, with their arguments in the environment.
+//! The entry point of `cargo xtask sim members`: an ignored test that takes its arguments from the environment.
 //!
-//! Invariant: a story that was broken is printed with the command that tells it again, and the command fails.
+//! A failed scenario is printed with the command that replays it, and fails the run.
 
 use super::story::Kind;
 
-/// `NAME=VALUE` of the environment, or what is usual.
+/// The value of the environment variable `name`, or `default`.
 pub(super) fn argument<T: std::str::FromStr>(name: &str, usual: T) -> T {
     std::env::var(name).ok().and_then(|value| value.parse().ok()).unwrap_or(usual)
 }
@@ -18,17 +18,17 @@ fn stories() {
     for kind in Kind::ALL.into_iter().filter(|kind| only.is_empty() || kind.name() == only) {
         let mut told = 0;
         for seed in first..first + seeds {
-            // Small clusters, where every node counts, unless a size was asked for.
+            // Unless a size was given, use small clusters, where every node matters.
             let nodes = if nodes == 0 { [2, 3, 4, 5, 7, 9][usize::try_from(seed % 6).unwrap()] } else { nodes };
             match kind.tell(nodes, seed) {
                 Ok(_) => told += 1,
                 Err(why) => {
                     broken += 1;
-                    println!("BROKEN {}, {nodes} nodes, seed {seed}: {why}", kind.name());
+                    println!("FAILED {}, {nodes} nodes, seed {seed}: {why}", kind.name());
                 }
             }
         }
-        println!("{:<10} {told} of {seeds} stories ended well", kind.name());
+        println!("{:<10} {told} of {seeds} scenarios passed", kind.name());
     }
-    assert_eq!(broken, 0, "stories were broken; each line above says how to tell it again");
+    assert_eq!(broken, 0, "scenarios failed; each is printed above with the command that replays it");
 }

@@ -1,21 +1,21 @@
-//! The figures of membership: how long it takes to agree, what it costs to be idle, who is wronged by loss.
+//! Measurements of membership: convergence time, idle traffic, and false failure detections under packet loss.
 //!
-//! Invariant: every figure is measured in virtual time over all nodes of several seeds; a table says how many.
+//! Every result is measured in virtual time, over all nodes and several seeds.
 
 use std::{collections::BTreeSet, time::Duration};
 
 use super::{Traffic, World, command::argument, everyone, seconds};
 
-/// No figure waits longer.
+/// The longest time that any measurement waits.
 const LIMIT: Duration = Duration::from_secs(120);
-/// How long an idle cluster is watched.
+/// How long the traffic of an idle cluster is measured, in seconds.
 const IDLE: u64 = 60;
 
-/// What one cluster showed.
+/// The results of one simulated cluster.
 struct Figures {
     formed: Duration,
     joined: Duration,
-    /// Until each node left the dead one out.
+    /// For each node, the time until its view dropped the crashed node.
     noticed: Vec<Duration>,
     idle: Traffic,
 }
@@ -30,7 +30,7 @@ fn measure(nodes: u16, seed: u64) -> Figures {
     world.start(nodes, 1);
     let joined = world.wait(LIMIT, |world| world.agree(&everyone(nodes + 1))).unwrap_or(LIMIT);
     world.pass(seconds(30));
-    // The joiner lives, so a cluster of three stays one of three.
+    // The new node stays alive, so a cluster of three still has three nodes after the crash.
     let dead = u16::try_from(seed % u64::from(nodes)).unwrap_or(0);
     world.kill(dead);
     let mut waiting: BTreeSet<u16> = world.nodes.keys().copied().collect();
@@ -46,7 +46,8 @@ fn measure(nodes: u16, seed: u64) -> Figures {
     Figures { formed, joined, noticed, idle }
 }
 
-/// Deaths of live processes in so many minutes of loss; and how long until a crash was known everywhere then.
+/// Counts the live processes declared down during `minutes` of packet loss, then measures the time until all nodes
+/// detect a crash.
 fn wronged(nodes: u16, percent: u64, minutes: u64, seed: u64) -> (usize, Duration) {
     let mut world = World::new(nodes, percent, seed);
     world.pass(seconds(60 * minutes));
@@ -60,7 +61,8 @@ fn wronged(nodes: u16, percent: u64, minutes: u64, seed: u64) -> (usize, Duratio
 fn figures() {
     let (most, seeds) = (argument("SIM_NODES", 300_u16), argument("SIM_SEEDS", 5_u64));
     println!(
-        "| nodes | full roster, all started at once | one more node known everywhere | crash left out, p50 | … by the last node | packets/s per node, idle | gossip bytes/s | roster bytes/s |"
+        "| nodes | convergence after a simultaneous start | join seen by all | crash detected, p50 | … by the \
+         last node | packets/s per node, idle | gossip bytes/s | roster bytes/s |"
     );
     println!("|---|---|---|---|---|---|---|---|");
     for nodes in [3, 30, 100, 300].into_iter().filter(|nodes| *nodes <= most) {
@@ -89,9 +91,7 @@ fn figures() {
 #[ignore = "run by cargo xtask sim members --figures"]
 fn losses() {
     let (most, seeds) = (argument("SIM_NODES", 300_u16), argument("SIM_SEEDS", 5_u64));
-    println!(
-        "| nodes | minutes x seeds | false deaths at 0 % | 10 % | 20 % | 30 % | a crash left out everywhere at 30 % |"
-    );
+    println!("| nodes | minutes x seeds | false deaths at 0 % | 10 % | 20 % | 30 % | crash detected by all at 30 % |");
     println!("|---|---|---|---|---|---|---|");
     for (nodes, minutes) in [(3, 10), (30, 10), (100, 5), (300, 2)] {
         if nodes > most {
@@ -109,7 +109,7 @@ fn losses() {
     }
 }
 
-/// Least, middle and most.
+/// Formats the median, minimum and maximum.
 fn spread(mut times: Vec<Duration>) -> String {
     times.sort_unstable();
     let at = |index: usize| times.get(index).copied().unwrap_or_default().as_secs_f64();

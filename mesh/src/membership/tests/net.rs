@@ -1,7 +1,7 @@
-//! The network of the simulator: what becomes of a datagram, how long a stream takes, whose path is blocked.
+//! The simulated network: datagram loss and delay, stream latency, and blocked paths.
 //!
-//! Invariants: all choices come from the generator it is given; a process that is paused answers nobody, so its paths are
-//! blocked in both directions.
+//! All random choices come from the generator that is passed in. A paused process does not respond, so its paths count
+//! as blocked in both directions.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -11,26 +11,26 @@ use std::{
 use super::Side;
 use crate::rng::SplitMix;
 
-/// How long a sender of a stream waits before it sends a lost packet again; doubles.
+/// The initial retransmission timeout of a stream packet; it doubles with each retry.
 const RETRANSMIT: Duration = Duration::from_millis(30);
 /// Bytes of one packet of a stream.
 const STREAM_PACKET: usize = 1_200;
 
-/// Faults that are on, and the ordinary behaviour.
+/// The network's latency and its active faults.
 pub(in crate::membership) struct Net {
-    /// Of a hundred datagrams so many are lost, each on its own.
+    /// The probability that a datagram is lost, in percent.
     pub(in crate::membership) loss_percent: u64,
-    /// Of a hundred datagrams so many arrive twice.
+    /// The probability that a datagram is duplicated, in percent.
     pub(in crate::membership) twice_percent: u64,
-    /// Least time on the way.
+    /// The minimum one-way delay.
     pub(in crate::membership) delay: Duration,
-    /// Up to so much longer; more than the sender's pace means that datagrams overtake each other.
+    /// The maximum additional random delay. It reorders datagrams if it exceeds their send interval.
     pub(in crate::membership) jitter: Duration,
-    /// Nothing goes from the first to the second.
+    /// Blocked directions, as `(from, to)` pairs.
     pub(in crate::membership) cuts: BTreeSet<(u16, u16)>,
-    /// Processes that are stopped, and until when.
+    /// The paused processes and the times at which they resume.
     pub(in crate::membership) paused: BTreeMap<u16, Instant>,
-    /// Since when the path of a link, lower ordinal first, is blocked.
+    /// The time since which each link's path has been blocked, keyed by the lower ordinal first.
     pub(super) blocked_since: BTreeMap<(u16, u16), Instant>,
 }
 
@@ -47,7 +47,7 @@ impl Net {
         }
     }
 
-    /// When the copies of a datagram arrive.
+    /// The delay of each copy of a datagram that arrives.
     pub(super) fn datagram(&self, rng: &mut SplitMix) -> Vec<Duration> {
         let copies = 1 + u32::from(rng.below(100) < self.twice_percent);
         let mut arrivals = Vec::new();
@@ -59,7 +59,7 @@ impl Net {
         arrivals
     }
 
-    /// How long these bytes take on a stream: its slowest packet, sent again until it and its acknowledgement arrive.
+    /// The time to transfer `bytes` on a stream: that of its slowest packet, including retransmissions.
     pub(super) fn stream(&self, bytes: usize, rng: &mut SplitMix) -> Duration {
         let packets = bytes / STREAM_PACKET + 1;
         let slowest = (0..packets).map(|_| {
@@ -74,18 +74,18 @@ impl Net {
         slowest.max().unwrap_or_default() + self.delay + rng.between(Duration::ZERO, self.jitter)
     }
 
-    /// Whether a stream between them stands still.
+    /// Whether the path between two nodes is blocked in either direction, which stalls a stream.
     pub(super) fn is_cut(&self, one: u16, other: u16) -> bool {
         self.cuts.contains(&(one, other)) || self.cuts.contains(&(other, one))
     }
 
-    /// Whether a link between them hears nothing.
+    /// Whether a link between two nodes carries nothing, because of a partition or a paused process.
     pub(super) fn blocked(&self, one: u16, other: u16, now: Instant) -> bool {
         let stopped = |node| self.paused.get(&node).is_some_and(|until| *until > now);
         self.is_cut(one, other) || stopped(one) || stopped(other)
     }
 
-    /// Cuts `side` off from the rest of `all`, both ways.
+    /// Partitions `side` from the rest of `all`, in both directions.
     pub(in crate::membership) fn split(&mut self, side: &Side, all: &[u16]) {
         for one in side {
             for other in all.iter().filter(|node| !side.contains(node)) {

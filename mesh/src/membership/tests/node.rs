@@ -1,7 +1,6 @@
-//! One process of the simulator: membership, dial policy and seeds, wired as `driver::state` wires them.
+//! One simulated process: its membership, dial policy and seed schedule, wired as in `driver::state`.
 //!
-//! Invariant: what the driver decides from these values is decided here from the same values in the same order; only
-//! sockets are missing.
+//! It makes the same decisions as the driver, in the same order, but has no sockets.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -25,13 +24,13 @@ pub(in crate::membership) struct Node {
     pub(super) life: Life,
     pub(super) peers: Peers,
     pub(super) seeds: Seeds,
-    /// Processes we have a link to.
+    /// The linked process of each peer.
     pub(super) links: BTreeMap<u16, Life>,
     pub(super) linked_generations: BTreeMap<u16, u64>,
-    /// It said good-bye: nobody is wrong who takes it for gone.
+    /// The node has left, so declaring it down is not a false positive.
     pub(super) left: bool,
     names: usize,
-    /// The latest process of each node that a view showed.
+    /// The highest generation of each node seen in any view.
     latest: BTreeMap<NodeId, u64>,
     down: BTreeSet<(u16, u64)>,
     wanted: Vec<(Option<NodeId>, SocketAddr)>,
@@ -68,7 +67,7 @@ impl Node {
     }
 
     pub(super) fn wake(&mut self, now: Instant) {
-        // Wakes that came too early or twice find nothing due.
+        // Early or duplicate wake-ups are harmless: nothing is due.
         if self.wake_at.is_some_and(|at| at <= now) {
             self.wake_at = None;
         }
@@ -83,7 +82,7 @@ impl Node {
         }
     }
 
-    /// Our roster, if that is the answer.
+    /// Handles a peer's roster, and returns the local roster if the peer requested it.
     pub(super) fn handle_roster(&mut self, body: Bytes, question: bool, now: Instant) -> Option<Bytes> {
         self.membership.handle_roster(body, now).ok()?;
         question.then(|| self.membership.roster())
@@ -109,14 +108,14 @@ impl Node {
         }
     }
 
-    /// Gossip has something for a node without link.
+    /// Requests a dial of a node that has gossip pending but no link.
     pub(super) fn want(&mut self, node: NodeId, now: Instant) {
         if let Some(addr) = self.peers.handle_wanted(node, now) {
             self.wanted.push((Some(node), addr));
         }
     }
 
-    /// Follows what gossip knows, and says who is newly taken for gone.
+    /// Applies membership changes, and returns the processes that were newly declared down.
     pub(super) fn handle_members(&mut self, now: Instant) -> Vec<(u16, u64)> {
         let mut down = BTreeSet::new();
         for member in self.membership.peers() {
@@ -137,20 +136,24 @@ impl Node {
         fresh
     }
 
-    /// What is wrong with this view, if anything.
+    /// Checks a published view, and describes the error if it is invalid.
     pub(super) fn handle_view(&mut self, view: &View) -> Option<String> {
         let mut nodes = BTreeSet::new();
         for member in view.members.iter().chain(&view.outside) {
             let latest = self.latest.entry(member.node).or_default();
             if !nodes.insert(member.node) || member.generation < *latest {
-                return Some(format!("{} sees {} twice or in the past", self.membership.identity().node, member.node));
+                return Some(format!(
+                    "{} sees {} twice or with an old generation",
+                    self.membership.identity().node,
+                    member.node
+                ));
             }
             *latest = member.generation;
         }
         None
     }
 
-    /// What is to be dialled now.
+    /// The dials that are due now.
     pub(super) fn dials(&mut self, now: Instant) -> Vec<(Option<NodeId>, SocketAddr)> {
         if self.left {
             return Vec::new();
@@ -160,7 +163,7 @@ impl Node {
         self.wanted.drain(..).chain(due).collect()
     }
 
-    /// When it wants to be woken, if that is not arranged yet.
+    /// The next wake-up time, unless an equal or earlier one is already scheduled.
     pub(super) fn wake_needed(&mut self) -> Option<Instant> {
         let due = self.peers.poll_timeout().into_iter().chain([self.seeds.poll_timeout()]);
         let due = due.fold(self.membership.poll_timeout(), Instant::min);

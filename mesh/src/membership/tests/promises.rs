@@ -1,6 +1,6 @@
-//! Stories of membership, one promise each, and what the value does with what it is fed by hand.
+//! Tests of the membership guarantees, in the simulator and on a single state machine.
 //!
-//! Invariant: every assertion names the seed it failed with.
+//! An assertion that runs with several seeds reports the seed that failed.
 
 use std::time::Duration;
 
@@ -40,7 +40,7 @@ fn a_killed_node_is_noticed_by_everyone_within_five_seconds() {
         let left: Vec<u16> = all.into_iter().filter(|node| *node != count / 2).collect();
         let took = world.wait(seconds(5), |world| world.agree(&left));
         assert!(took.is_some(), "{count} nodes, {loss} % loss, seed {seed}");
-        assert!(failed(&world) > before, "{count} nodes, {loss} % loss, seed {seed}: nobody missed it");
+        assert!(failed(&world) > before, "{count} nodes, {loss} % loss, seed {seed}: no probe failed");
     }
 }
 
@@ -70,7 +70,7 @@ fn a_stalled_node_declares_nobody_dead_when_it_wakes() {
     for seed in 1..6 {
         let mut world = World::new(5, 0, seed);
         assert!(world.wait(seconds(5), |world| world.agree(&[0, 1, 2, 3, 4])).is_some(), "seed {seed}");
-        // Shorter than a suspicion, so nobody declares the sleeper dead either.
+        // The pause is shorter than the suspicion time, so the paused node is not declared down either.
         world.pause(2, Duration::from_millis(1400));
         let changed = world.wait(seconds(10), |world| !world.agree(&[0, 1, 2, 3, 4]));
         assert_eq!(changed, None, "seed {seed}");

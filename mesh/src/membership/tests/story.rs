@@ -1,31 +1,32 @@
-//! Stories: what may happen to a cluster in a few minutes, and what must be true then whatever happened.
+//! Fault scenarios for the membership simulator, and the checks that must pass after each.
 //!
-//! Invariants: a story is a function of its kind, its size and its seed; an [`Err`] says what was broken and names the
-//! command that tells the same story again.
+//! A scenario is determined by its kind, cluster size and seed. An [`Err`] describes the failure and includes the
+//! command that replays it.
 
 use std::{fmt::Write as _, time::Duration};
 
 use super::{Side, World, address, everyone, seconds};
 use crate::rng::SplitMix;
 
-/// Two halves that never knew of each other agree within this: one refresh of the seeds and its jitter, and a dial.
+/// Two halves that started separately must converge within this time: one seed refresh with jitter, plus a dial.
 const MET: Duration = Duration::from_secs(90);
-/// After the last fault whoever is paused goes on and suspicions end within this.
+/// After the last fault, all pauses and suspicions end within this time.
 const CALM: Duration = Duration::from_secs(20);
-/// Then everyone agrees within this: the down are tried every ten seconds.
+/// All nodes must then converge within this time. Members that are down are retried every ten seconds.
 const HEALED: Duration = Duration::from_secs(25);
-/// A crash is known everywhere within this, with loss (`reliability.md` P13).
+/// All nodes must detect a crash within this time, even with packet loss.
 const CRASH_KNOWN: Duration = Duration::from_secs(10);
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Kind {
-    /// Ten minutes of loss, repeats and overtaking, and nothing else: nobody is taken for gone; then a crash is noticed.
+    /// Ten minutes of packet loss, duplication and reordering must cause no false death. A crash must then be detected.
     Loss(u64),
-    /// Crashes, restarts, pauses, cuts and loss, one over the other; then quiet.
+    /// Overlapping crashes, restarts, pauses, partitions and packet loss, followed by a quiet period.
     Chaos,
-    /// Cuts that last longer than a suspicion and shorter than a link: both halves take the other for gone, linked as they are.
+    /// Partitions longer than the suspicion time but shorter than the idle timeout: the halves declare each other down
+    /// while their links stay open.
     Blink,
-    /// A node that gets hardly any processor: nobody else is taken for gone.
+    /// One node gets almost no CPU time. No other node may be declared down.
     Starved,
     /// Two halves that start without each other and meet later.
     Islands,
@@ -45,7 +46,7 @@ impl Kind {
         }
     }
 
-    /// Tells the story; what it left behind, or what was broken.
+    /// Runs the scenario. Returns the final world, or a description of the failure.
     pub(super) fn tell(self, nodes: u16, seed: u64) -> Result<World, String> {
         let told = match self {
             Kind::Loss(percent) => loss(nodes, percent, seed),
@@ -84,7 +85,7 @@ fn starved(nodes: u16, seed: u64) -> Result<World, String> {
     whole(&mut world, seconds(10))?;
     let starved = pick(&mut rng, nodes);
     for _ in 0..40 {
-        // Often it gets so little that its timers run and nothing that came in is looked at.
+        // Often the node runs so briefly that its timers fire but it reads no input.
         let most = if rng.below(2) == 0 { 3 } else { 600 };
         let (stop, go) = (rng.between(ms(50), ms(3_000)), rng.between(ms(0), ms(most)));
         world.pause(starved, stop);
@@ -133,13 +134,13 @@ fn islands(nodes: u16, seed: u64) -> Result<World, String> {
     Ok(world)
 }
 
-/// The world of [`chaos`] and its own choices.
+/// The state of the [`chaos`] scenario.
 struct Chaos {
     world: World,
     rng: SplitMix,
     nodes: u16,
     generations: Vec<u64>,
-    /// What ends when: cuts, and processes that come back.
+    /// The scheduled ends of the active faults.
     ends: Vec<(std::time::Instant, End)>,
 }
 
@@ -169,7 +170,7 @@ fn chaos(nodes: u16, seed: u64) -> Result<World, String> {
     whole(&mut world, Duration::ZERO)?;
     if let Some(death) = world.deaths[calm..].iter().find(|death| death.of_a_live_one) {
         return Err(format!(
-            "{:?} before the end of the quiet after the heal {} was taken for gone by {}",
+            "{:?} before the end of the quiet period, {} was declared down by {}",
             world.now - death.at,
             death.of,
             death.by
@@ -251,7 +252,7 @@ impl Chaos {
         self.ends.push((end, End::Cuts(cuts)));
     }
 
-    /// All faults end; who is dead comes back or stays away.
+    /// Ends all faults. Each crashed node randomly restarts or stays down.
     fn calm(&mut self) {
         for (_, end) in std::mem::take(&mut self.ends) {
             match end {
@@ -265,11 +266,11 @@ impl Chaos {
     }
 }
 
-/// Everyone sees exactly the processes that run, within `limit`.
+/// Waits up to `limit` until every node sees exactly the running processes.
 fn whole(world: &mut World, limit: Duration) -> Result<Duration, String> {
     match world.wait(limit, World::is_whole) {
         Some(took) => Ok(took),
-        None => Err(format!("not whole after {limit:?}:{}", views(world))),
+        None => Err(format!("not converged after {limit:?}:{}", views(world))),
     }
 }
 
@@ -279,15 +280,15 @@ fn nobody_wronged(world: &World, excused: impl Fn(u16) -> bool) -> Result<(), St
         return Err(format!("{} false deaths; first: {} by {}", wrong.len(), first.of, first.by));
     }
     match world.renewals.iter().find(|node| !excused(**node)) {
-        Some(node) => Err(format!("{node} was told that it had been declared down, and nobody had")),
+        Some(node) => Err(format!("{node} rejoined although no node had declared it down")),
         None => Ok(()),
     }
 }
 
-/// What no story may do to anybody.
+/// Checks the invariants that hold in every scenario.
 fn nothing_odd(world: &World) -> Result<(), String> {
     if !world.gave_up.is_empty() {
-        return Err(format!("processes gave up as started twice: {:?}", world.gave_up));
+        return Err(format!("processes stopped because they appeared to be started twice: {:?}", world.gave_up));
     }
     match world.odd.first() {
         Some(odd) => Err(odd.clone()),

@@ -134,7 +134,7 @@ fn every_prefix_of_a_frame_is_an_error_or_a_shorter_payload() {
     let bytes = frame().encode();
     let names_end = bytes.len() - frame().payload.len();
     for end in 0..names_end {
-        assert!(Frame::decode(bytes.slice(..end)).is_err(), "{end} bytes were taken for a whole frame");
+        assert!(Frame::decode(bytes.slice(..end)).is_err(), "{end} bytes were accepted as a complete frame");
     }
 }
 
@@ -150,7 +150,7 @@ fn what_a_later_build_may_have_meant_is_told_from_what_is_broken() {
     let newer = |bytes: &[u8]| LaneMessage::decode(&Bytes::copy_from_slice(bytes)).unwrap_err();
     assert_eq!(newer(&[0x7f]), DecodeError::UnknownKind(0x7f));
     assert_eq!(newer(&[0x21, 200]), DecodeError::UnknownControl);
-    assert_eq!(newer(&[0x21, 4, 7, 1, 5, 99]), DecodeError::UnknownControl, "a refusal of a later build");
+    assert_eq!(newer(&[0x21, 4, 7, 1, 5, 99]), DecodeError::UnknownControl, "a refusal from a newer version");
     assert!([&[0x7f][..], &[0x21, 200]].into_iter().all(|bytes| newer(bytes).is_newer()));
     assert!([&[0x21][..], &[0x20, 1], &[]].into_iter().all(|bytes| !newer(bytes).is_newer()));
 }

@@ -1,4 +1,4 @@
-//! Golden bytes of what members of a slot say, and of what the replica keeps.
+//! Golden tests for the encoding of term messages and replicated frames.
 
 use bytestring::ByteString;
 
@@ -44,7 +44,8 @@ fn frame() -> Frame {
 fn what_members_say_has_the_bytes_it_always_had() {
     let id = TermId { number: 2, lineage: 9 };
     let known = { [(9, 300), (0, 0), (0, 0), (0, 0), (0, 0), (0, 0), (0, 0), (0, 0)] };
-    // A term: its number and lineage, those of the one before, owner, replica (there is one), witness (there is none).
+    // A term: its number and epoch, its parent's number and epoch, the owner, the replica (present) and the witness
+    // (absent).
     let [two, three] = [[2, 9, 1, 9, 0, 7, 1, 1, 7, 0], [3, 9, 2, 9, 0, 7, 1, 1, 7, 0]];
     let golden: [(Say, Vec<u8>); 7] = [
         (Say::Ask { term: term(2), next: term(3) }, [&[0][..], &two, &three].concat()),
@@ -79,7 +80,7 @@ fn a_frame_to_keep_is_the_frame_itself_behind_the_name_of_a_term() {
     assert_eq!(Address::peek(&keep), Ok(Address::Slot(frame().slot)));
     assert_eq!(Purpose::peek(&keep), Some(Purpose::Keep));
     for end in 0..keep.len() - frame().payload.len() {
-        assert!(decode_keep(keep.slice(..end)).is_err(), "{end} bytes were taken for a whole frame");
+        assert!(decode_keep(keep.slice(..end)).is_err(), "{end} bytes were accepted as a complete frame");
     }
     assert_eq!(decode_keep(encode_keep(id, &Frame { n: 0, ..frame() })), Err(DecodeError::MalformedName));
 }
