@@ -59,7 +59,7 @@ pub(crate) struct Failure {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum FailureKind {
     /// The peer is unreachable or too slow. This is expected in normal operation.
-    Silent,
+    Unreachable,
     /// The TLS handshake failed, most likely because of a different cluster key. The peer is not authenticated.
     Handshake,
     /// The peer is authenticated, but it is incompatible or violated the protocol.
@@ -79,24 +79,24 @@ impl Failure {
         let refusal = match kind {
             FailureKind::Handshake => Some(RefusalReason::Key),
             FailureKind::Superseded | FailureKind::Twin => Some(RefusalReason::Twin),
-            FailureKind::Silent | FailureKind::Refused | FailureKind::Duplicate | FailureKind::Ourselves => None,
+            FailureKind::Unreachable | FailureKind::Refused | FailureKind::Duplicate | FailureKind::Ourselves => None,
         };
         Failure { kind, reason: reason.to_string(), refusal }
     }
 
     /// The peer did not finish in time.
-    pub(crate) fn late(reason: &str) -> Failure {
-        Failure { refusal: Some(RefusalReason::Timeout), ..Failure::new(FailureKind::Silent, reason) }
+    pub(crate) fn timed_out(reason: &str) -> Failure {
+        Failure { refusal: Some(RefusalReason::Timeout), ..Failure::new(FailureKind::Unreachable, reason) }
     }
 
     /// This node closed the connection with `code`, which applies to both sides.
-    pub(crate) fn ours(code: CloseCode, reason: &str) -> Failure {
-        coded(code.code(), format!("{code:?}: {reason}"))
+    pub(crate) fn closed_locally(code: CloseCode, reason: &str) -> Failure {
+        from_code(code.code(), format!("{code:?}: {reason}"))
     }
 
     /// This node closed the connection because the peer must stop. This process keeps running.
-    pub(crate) fn theirs(code: CloseCode, reason: &str) -> Failure {
-        Failure { kind: FailureKind::Refused, ..Failure::ours(code, reason) }
+    pub(crate) fn peer_must_stop(code: CloseCode, reason: &str) -> Failure {
+        Failure { kind: FailureKind::Refused, ..Failure::closed_locally(code, reason) }
     }
 }
 
@@ -108,22 +108,22 @@ impl From<ConnectionError> for Failure {
                 match close.error_code {
                     // `Replaced` means that a later incarnation has taken over from this process.
                     code if code == CloseCode::Replaced.code() => Failure::new(FailureKind::Superseded, reason),
-                    code => coded(code, reason),
+                    code => from_code(code, reason),
                 }
             }
-            ConnectionError::TimedOut => Failure::late("timed out"),
+            ConnectionError::TimedOut => Failure::timed_out("timed out"),
             ConnectionError::TransportError(_) | ConnectionError::ConnectionClosed(_) => {
                 Failure::new(FailureKind::Handshake, error)
             }
             ConnectionError::VersionMismatch
             | ConnectionError::Reset
             | ConnectionError::LocallyClosed
-            | ConnectionError::CidsExhausted => Failure::new(FailureKind::Silent, error),
+            | ConnectionError::CidsExhausted => Failure::new(FailureKind::Unreachable, error),
         }
     }
 }
 
-fn coded(code: VarInt, reason: String) -> Failure {
+fn from_code(code: VarInt, reason: String) -> Failure {
     let failure = Failure::new(kind(code), reason);
     let counts_as = [
         (CloseCode::Incompatible, RefusalReason::Version),
@@ -140,7 +140,7 @@ fn kind(code: VarInt) -> FailureKind {
         code if code == CloseCode::Twin.code() => FailureKind::Twin,
         code if code == CloseCode::Duplicate.code() => FailureKind::Duplicate,
         code if code == CloseCode::Ourselves.code() => FailureKind::Ourselves,
-        code if code == CloseCode::Leaving.code() || code == CloseCode::Rekeyed.code() => FailureKind::Silent,
+        code if code == CloseCode::Leaving.code() || code == CloseCode::Rekeyed.code() => FailureKind::Unreachable,
         _ => FailureKind::Refused,
     }
 }

@@ -12,7 +12,7 @@ use std::{
 use hickory_resolver::{TokioResolver, config::ResolverConfig, net::runtime::TokioRuntimeProvider};
 
 /// The timeout per name server; each server is queried once.
-const PATIENCE: Duration = Duration::from_secs(2);
+const QUERY_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Resolves `host` with the system's hosts file and name servers. An IP address resolves to itself.
 ///
@@ -59,7 +59,7 @@ fn resolver() -> io::Result<TokioResolver> {
     });
     let options = builder.options_mut();
     options.cache_size = 0;
-    options.timeout = PATIENCE;
+    options.timeout = QUERY_TIMEOUT;
     options.attempts = 1;
     builder.build().map_err(io::Error::other)
 }

@@ -29,7 +29,7 @@ use crate::{
     BindError, ClusterKeys, Config, Handler, Mesh, RefusalReason, RotateError, RunError, clock,
     close::Failure,
     endpoint::{self, Bound},
-    greeting::{self, Greeted, Speaker, Target, Way},
+    greeting::{self, Authenticated, Direction, LocalNode, Target},
     handle::{Counters, Shared, count},
     link::{Context, Link},
     membership::{Identity, Membership},
@@ -46,17 +46,17 @@ const STOP_LIMIT: Duration = Duration::from_millis(500);
 #[derive(Debug)]
 pub(crate) enum Input {
     /// A connection completed its handshake.
-    Greeted { greeted: Box<Greeted>, way: Way },
+    Authenticated { peer: Box<Authenticated>, direction: Direction },
     /// A later incarnation of a linked node has connected, and the `earlier` one was probed to see if it is alive.
-    Asked { greeted: Box<Greeted>, way: Way, earlier: Arc<Link>, answers: bool },
+    TwinProbed { peer: Box<Authenticated>, direction: Direction, earlier: Arc<Link>, alive: bool },
     /// A connection attempt failed.
-    Failed { failure: Failure, way: Way },
+    Failed { failure: Failure, direction: Direction },
     /// The connection of a link ended.
     Closed { link: Arc<Link>, error: ConnectionError },
     /// A gossip packet.
     Packet(Bytes),
     /// A peer's roster. If the peer started the exchange, the local roster is sent as the reply.
-    Roster { body: Bytes, answer: Option<oneshot::Sender<Bytes>> },
+    Roster { body: Bytes, reply: Option<oneshot::Sender<Bytes>> },
     /// The resolved addresses of the seeds.
     Seeds(Vec<SocketAddr>),
     /// Announce that this node is draining.
@@ -136,15 +136,15 @@ impl Driver {
         let tracker = TaskTracker::new();
         let (inputs_of_tasks, shared) = (mesh.inputs.clone(), mesh.shared.clone());
         let context = Context { handler: Arc::new(handler), inputs: inputs_of_tasks, tracker: tracker.clone(), shared };
-        let accepting = Accepting {
+        let acceptor = Acceptor {
             context: context.clone(),
-            limit: config.timings.dial_timeout,
+            timeout: config.timings.dial_timeout,
             half_open: bound.half_open_limit,
         };
-        let endpoint = bound.gate.endpoint().clone();
-        tracker.spawn(accepting.run(endpoint.clone()));
-        let mut state = State::new(config, bound.gate, context, membership, rng);
-        let result = turn(&mut state, &mut inputs, &stop).await;
+        let endpoint = bound.transport.endpoint().clone();
+        tracker.spawn(acceptor.run(endpoint.clone()));
+        let mut state = State::new(config, bound.transport, context, membership, rng);
+        let result = event_loop(&mut state, &mut inputs, &stop).await;
         state.stop("stopping");
         drop(inputs);
         tracker.close();
@@ -160,7 +160,7 @@ impl Driver {
 }
 
 /// The event loop. Every `select!` arm is cancel safe.
-async fn turn<H: Handler>(
+async fn event_loop<H: Handler>(
     state: &mut State<H>,
     inputs: &mut mpsc::Receiver<Input>,
     stop: &CancellationToken,
@@ -179,13 +179,13 @@ async fn turn<H: Handler>(
 }
 
 /// Accepts inbound connections and runs their handshakes.
-struct Accepting<H> {
+struct Acceptor<H> {
     context: Context<H>,
-    limit: Duration,
+    timeout: Duration,
     half_open: usize,
 }
 
-impl<H: Handler> Accepting<H> {
+impl<H: Handler> Acceptor<H> {
     /// Accepts until the endpoint closes. Above `half_open` pending handshakes, clients must validate their address; at
     /// twice that number they are refused.
     async fn run(self, endpoint: Endpoint) {
@@ -203,21 +203,21 @@ impl<H: Handler> Accepting<H> {
                 let _ = incoming.retry();
                 continue;
             }
-            let greeting = self.greet(incoming);
+            let attempt = self.handshake(incoming);
             self.context.tracker.spawn(async move {
-                greeting.await;
+                attempt.await;
                 drop(permit);
             });
         }
     }
 
-    fn greet(&self, incoming: Incoming) -> impl Future<Output = ()> + Send + use<H> {
-        let (inputs, shared, limit) = (self.context.inputs.clone(), self.context.shared.clone(), self.limit);
-        let way = Way::Accepted(incoming.remote_address());
+    fn handshake(&self, incoming: Incoming) -> impl Future<Output = ()> + Send + use<H> {
+        let (inputs, shared, limit) = (self.context.inputs.clone(), self.context.shared.clone(), self.timeout);
+        let direction = Direction::Accepted(incoming.remote_address());
         async move {
-            let input = match greeting::accept(incoming, shared.speaker(), limit).await {
-                Ok(greeted) => Input::Greeted { greeted: Box::new(greeted), way },
-                Err(failure) => Input::Failed { failure, way },
+            let input = match greeting::accept(incoming, shared.local_node(), limit).await {
+                Ok(peer) => Input::Authenticated { peer: Box::new(peer), direction },
+                Err(failure) => Input::Failed { failure, direction },
             };
             // The event loop may already have ended.
             let _ = inputs.send(input).await;
@@ -229,14 +229,14 @@ impl<H: Handler> Accepting<H> {
 pub(crate) async fn dial(
     endpoint: Endpoint,
     target: Target,
-    speaker: Speaker,
+    local: LocalNode,
     limit: Duration,
     inputs: mpsc::Sender<Input>,
 ) {
-    let way = Way::Dialled(target);
-    let input = match greeting::dial(endpoint, target.addr, target.node, speaker, limit).await {
-        Ok(greeted) => Input::Greeted { greeted: Box::new(greeted), way },
-        Err(failure) => Input::Failed { failure, way },
+    let direction = Direction::Dialled(target);
+    let input = match greeting::dial(endpoint, target.addr, target.node, local, limit).await {
+        Ok(peer) => Input::Authenticated { peer: Box::new(peer), direction },
+        Err(failure) => Input::Failed { failure, direction },
     };
     // The event loop may already have ended.
     let _ = inputs.send(input).await;

@@ -60,7 +60,7 @@ pub(crate) mod priority {
     /// The handshake and the link's own control messages.
     pub(crate) const CONTROL: i32 = 10;
     /// Rosters, and requests and replies of at most `request::URGENT` bytes.
-    pub(crate) const QUESTION: i32 = 5;
+    pub(crate) const REQUEST: i32 = 5;
     /// Room frames; QUIC's default.
     pub(crate) const LANE: i32 = 0;
     /// Pipes. Clients wait for their data, but room frames go first.
@@ -70,7 +70,7 @@ pub(crate) mod priority {
 }
 
 /// The QUIC endpoint and the cluster keys that it accepts.
-pub(crate) struct Gate {
+pub(crate) struct Transport {
     endpoint: Endpoint,
     trust: Trust,
     node: NodeId,
@@ -80,7 +80,7 @@ pub(crate) struct Gate {
 
 /// A bound endpoint.
 pub(crate) struct Bound {
-    pub(crate) gate: Gate,
+    pub(crate) transport: Transport,
     pub(crate) address: SocketAddr,
     pub(crate) receive_buffer: usize,
     pub(crate) send_buffer: usize,
@@ -101,12 +101,12 @@ pub(crate) fn bind(config: &Config) -> Result<Bound, BindError> {
     let endpoint = endpoint.map_err(failed)?;
     let address = endpoint.local_addr().map_err(failed)?;
     let (timings, segmentation_offload) = (config.timings.clone(), config.segmentation_offload);
-    let mut gate = Gate { endpoint, trust, node: config.node, timings, segmentation_offload };
-    gate.show(server, client);
-    Ok(Bound { gate, address, receive_buffer, send_buffer, half_open_limit: HALF_OPEN })
+    let mut transport = Transport { endpoint, trust, node: config.node, timings, segmentation_offload };
+    transport.configure(server, client);
+    Ok(Bound { transport, address, receive_buffer, send_buffer, half_open_limit: HALF_OPEN })
 }
 
-impl Gate {
+impl Transport {
     /// The endpoint for dialling and accepting connections.
     pub(crate) fn endpoint(&self) -> &Endpoint {
         &self.endpoint
@@ -121,22 +121,22 @@ impl Gate {
     pub(crate) fn rotate(&mut self, keys: &ClusterKeys) -> Result<(), String> {
         let Crypto { server, client, trust } = tls::crypto(keys, self.node)?;
         self.trust = trust;
-        self.show(server, client);
+        self.configure(server, client);
         Ok(())
     }
 
-    fn show(&mut self, server: Arc<QuicServerConfig>, client: Arc<QuicClientConfig>) {
+    fn configure(&mut self, server: Arc<QuicServerConfig>, client: Arc<QuicClientConfig>) {
         let mut accepting = ServerConfig::with_crypto(server);
-        accepting.transport_config(Arc::new(self.transport())).migration(false).max_incoming(2 * HALF_OPEN);
+        accepting.transport_config(Arc::new(self.transport_config())).migration(false).max_incoming(2 * HALF_OPEN);
         self.endpoint.set_server_config(Some(accepting));
         let mut dialling = ClientConfig::new(client);
-        let mut transport = self.transport();
+        let mut transport = self.transport_config();
         transport.keep_alive_interval(Some(self.timings.keep_alive));
         dialling.transport_config(Arc::new(transport));
         self.endpoint.set_default_client_config(dialling);
     }
 
-    fn transport(&self) -> TransportConfig {
+    fn transport_config(&self) -> TransportConfig {
         let mut congestion = quinn::congestion::CubicConfig::default();
         congestion.initial_window(INITIAL_WINDOW);
         let mut transport = TransportConfig::default();

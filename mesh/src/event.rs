@@ -78,7 +78,7 @@ pub trait Handler: Send + Sync + 'static {
 /// Replies to one request, from any thread. If it is dropped without a reply, the requester gets `Refused`.
 #[derive(Debug)]
 pub struct Responder {
-    pub(crate) answer: oneshot::Sender<Bytes>,
+    pub(crate) reply: oneshot::Sender<Bytes>,
 }
 
 impl Responder {
@@ -86,6 +86,6 @@ impl Responder {
     /// gone.
     pub fn answer(self, body: Bytes) {
         // The requester may have cancelled, which is not an error.
-        let _ = self.answer.send(body);
+        let _ = self.reply.send(body);
     }
 }

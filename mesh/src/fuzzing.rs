@@ -113,7 +113,7 @@ pub fn messages(data: &[u8]) {
         }
         Ok(LaneMessage::Keep(term, frame)) => {
             assert_eq!(address, Ok(Address::Slot(frame.slot)));
-            assert_eq!(triple::encode_keep(term, &frame), bytes, "a replicated frame has exactly one encoding");
+            assert_eq!(triple::encode_replicate(term, &frame), bytes, "a replicated frame has exactly one encoding");
         }
         Ok(LaneMessage::Control(control)) => {
             let written = control.encode();

@@ -26,7 +26,7 @@ use crate::{
 
 /// Which side initiated a connection.
 #[derive(Clone, Copy, Debug)]
-pub(crate) enum Way {
+pub(crate) enum Direction {
     /// This node dialled the target.
     Dialled(Target),
     /// This node accepted the connection from that address.
@@ -42,19 +42,19 @@ pub(crate) struct Target {
     pub(crate) addr: SocketAddr,
 }
 
-impl Way {
+impl Direction {
     /// The dialled target, if the connection is outbound.
     pub(crate) fn target(self) -> Option<Target> {
         match self {
-            Way::Dialled(target) => Some(target),
-            Way::Accepted(_) => None,
+            Direction::Dialled(target) => Some(target),
+            Direction::Accepted(_) => None,
         }
     }
 }
 
 /// The local side of a handshake.
 #[derive(Clone, Debug)]
-pub(crate) struct Speaker {
+pub(crate) struct LocalNode {
     pub(crate) me: Identity,
     /// Whether this process has a link to any peer. If so, an earlier incarnation of this node must stop; otherwise
     /// this process must.
@@ -63,7 +63,7 @@ pub(crate) struct Speaker {
 
 /// A connection whose peer has been authenticated.
 #[derive(Debug)]
-pub(crate) struct Greeted {
+pub(crate) struct Authenticated {
     pub(crate) connection: Connection,
     pub(crate) hello: Hello,
     pub(crate) control: Control,
@@ -82,66 +82,67 @@ pub(crate) async fn dial(
     endpoint: Endpoint,
     addr: SocketAddr,
     node: Option<NodeId>,
-    speaker: Speaker,
+    local: LocalNode,
     limit: Duration,
-) -> Result<Greeted, Failure> {
+) -> Result<Authenticated, Failure> {
     let name = node.map_or_else(|| tls::ANY_NODE.to_owned(), tls::name_of);
-    let connecting = endpoint.connect(addr, &name).map_err(|error| Failure::new(FailureKind::Silent, error))?;
-    let connection =
-        timeout(limit, connecting).await.map_err(|_| Failure::new(FailureKind::Silent, "connection timed out"))??;
-    greet(connection, node, speaker, true, limit).await
+    let connecting = endpoint.connect(addr, &name).map_err(|error| Failure::new(FailureKind::Unreachable, error))?;
+    let connection = timeout(limit, connecting)
+        .await
+        .map_err(|_| Failure::new(FailureKind::Unreachable, "connection timed out"))??;
+    exchange_hellos(connection, node, local, true, limit).await
 }
 
 /// Accepts a connection and runs the handshake.
-pub(crate) async fn accept(incoming: Incoming, speaker: Speaker, limit: Duration) -> Result<Greeted, Failure> {
+pub(crate) async fn accept(incoming: Incoming, local: LocalNode, limit: Duration) -> Result<Authenticated, Failure> {
     let connecting = incoming.accept()?;
-    let connection = timeout(limit, connecting).await.map_err(|_| Failure::late("TLS handshake timed out"))??;
-    greet(connection, None, speaker, false, limit).await
+    let connection = timeout(limit, connecting).await.map_err(|_| Failure::timed_out("TLS handshake timed out"))??;
+    exchange_hellos(connection, None, local, false, limit).await
 }
 
-async fn greet(
+async fn exchange_hellos(
     connection: Connection,
     expected: Option<NodeId>,
-    speaker: Speaker,
+    local: LocalNode,
     dialled: bool,
     limit: Duration,
-) -> Result<Greeted, Failure> {
-    let greeting = exchange(&connection, expected, speaker, dialled);
-    match timeout(limit, greeting).await {
-        Ok(Ok((hello, control))) => Ok(Greeted { connection, hello, control }),
-        Ok(Err(Refusal::Lost)) => match timeout(limit, connection.closed()).await {
+) -> Result<Authenticated, Failure> {
+    let hellos = exchange(&connection, expected, local, dialled);
+    match timeout(limit, hellos).await {
+        Ok(Ok((hello, control))) => Ok(Authenticated { connection, hello, control }),
+        Ok(Err(HandshakeError::Lost)) => match timeout(limit, connection.closed()).await {
             Ok(error) => Err(error.into()),
-            Err(_) => Err(too_late(&connection)),
+            Err(_) => Err(close_on_timeout(&connection)),
         },
-        Ok(Err(Refusal::Ours(code, reason))) => {
+        Ok(Err(HandshakeError::Close(code, reason))) => {
             close(&connection, code, &reason);
-            Err(Failure::ours(code, &reason))
+            Err(Failure::closed_locally(code, &reason))
         }
-        Ok(Err(Refusal::Theirs(code, reason))) => {
+        Ok(Err(HandshakeError::PeerMustStop(code, reason))) => {
             close(&connection, code, &reason);
-            Err(Failure::theirs(code, &reason))
+            Err(Failure::peer_must_stop(code, &reason))
         }
-        Ok(Err(Refusal::Twin(reason))) => {
+        Ok(Err(HandshakeError::Twin(reason))) => {
             close(&connection, CloseCode::Ourselves, &reason);
             Err(Failure::new(FailureKind::Twin, reason))
         }
-        Err(_) => Err(too_late(&connection)),
+        Err(_) => Err(close_on_timeout(&connection)),
     }
 }
 
-fn too_late(connection: &Connection) -> Failure {
+fn close_on_timeout(connection: &Connection) -> Failure {
     const REASON: &str = "greeting took too long";
     close(connection, CloseCode::Malformed, REASON);
-    Failure { kind: FailureKind::Refused, ..Failure::late(REASON) }
+    Failure { kind: FailureKind::Refused, ..Failure::timed_out(REASON) }
 }
 
-enum Refusal {
+enum HandshakeError {
     /// The connection was lost, or the peer is closing it.
     Lost,
     /// This node closes the connection, and the code applies to both sides.
-    Ours(CloseCode, String),
+    Close(CloseCode, String),
     /// This node closes the connection, and the code applies only to the peer.
-    Theirs(CloseCode, String),
+    PeerMustStop(CloseCode, String),
     /// The peer is an earlier incarnation of this node, and this process must stop.
     Twin(String),
 }
@@ -149,33 +150,36 @@ enum Refusal {
 async fn exchange(
     connection: &Connection,
     expected: Option<NodeId>,
-    speaker: Speaker,
+    local: LocalNode,
     dialled: bool,
-) -> Result<(Hello, Control), Refusal> {
-    let node = speaker.me.node;
-    let ours = frame(Kind::Hello, &Hello::new(speaker.me.clone(), connection.remote_address()).encode());
+) -> Result<(Hello, Control), HandshakeError> {
+    let node = local.me.node;
+    let ours = frame(Kind::Hello, &Hello::new(local.me.clone(), connection.remote_address()).encode());
     let (send, mut recv) = if dialled {
-        let send = say(connection, ours).await?;
-        (send, connection.accept_uni().await.map_err(|_| Refusal::Lost)?)
+        let send = send_hello(connection, ours).await?;
+        (send, connection.accept_uni().await.map_err(|_| HandshakeError::Lost)?)
     } else {
-        let recv = connection.accept_uni().await.map_err(|_| Refusal::Lost)?;
-        (say(connection, ours).await?, recv)
+        let recv = connection.accept_uni().await.map_err(|_| HandshakeError::Lost)?;
+        (send_hello(connection, ours).await?, recv)
     };
     let mut decoder = Decoder::new(MAX_HELLO);
-    let body = expect(&mut recv, &mut decoder, Kind::Hello).await?;
-    let hello = Hello::decode(body).map_err(|error| Refusal::Ours(CloseCode::Malformed, error.to_string()))?;
+    let body = read_frame(&mut recv, &mut decoder, Kind::Hello).await?;
+    let hello = Hello::decode(body).map_err(|error| HandshakeError::Close(CloseCode::Malformed, error.to_string()))?;
     let peer = hello.identity.node;
     if !tls::is_node(connection, peer) || expected.is_some_and(|expected| expected != peer) {
-        return Err(Refusal::Ours(CloseCode::WrongIdentity, format!("certificate or address is not node {peer}'s")));
+        return Err(HandshakeError::Close(
+            CloseCode::WrongIdentity,
+            format!("certificate or address is not node {peer}'s"),
+        ));
     }
     if let Some(why) = hello.incompatibility() {
-        return Err(Refusal::Ours(CloseCode::Incompatible, why));
+        return Err(HandshakeError::Close(CloseCode::Incompatible, why));
     }
     if peer == node {
-        return Err(meet_ourselves(&speaker, &hello.identity));
+        return Err(resolve_same_ordinal(&local, &hello.identity));
     }
     if node > peer {
-        expect(&mut recv, &mut decoder, Kind::Open).await?;
+        read_frame(&mut recv, &mut decoder, Kind::Open).await?;
     }
     Ok((hello, Control { send, recv, decoder }))
 }
@@ -183,13 +187,13 @@ async fn exchange(
 /// Resolves a connection between two processes with the same ordinal. Only the later one decides, so they never stop
 /// each other. If it already has a link it keeps running, because the earlier one has been replaced; otherwise it
 /// stops.
-fn meet_ourselves(speaker: &Speaker, peer: &Identity) -> Refusal {
-    let Speaker { me, linked } = speaker;
+fn resolve_same_ordinal(local: &LocalNode, peer: &Identity) -> HandshakeError {
+    let LocalNode { me, linked } = local;
     match me.generation.cmp(&peer.generation) {
-        Ordering::Less => Refusal::Lost,
-        Ordering::Equal => Refusal::Ours(CloseCode::Ourselves, "has our ordinal".into()),
-        Ordering::Greater if *linked => Refusal::Theirs(CloseCode::Superseded, superseded(me, peer)),
-        Ordering::Greater => Refusal::Twin(twin(peer, me)),
+        Ordering::Less => HandshakeError::Lost,
+        Ordering::Equal => HandshakeError::Close(CloseCode::Ourselves, "has our ordinal".into()),
+        Ordering::Greater if *linked => HandshakeError::PeerMustStop(CloseCode::Superseded, superseded(me, peer)),
+        Ordering::Greater => HandshakeError::Twin(twin(peer, me)),
     }
 }
 
@@ -223,23 +227,23 @@ pub(crate) fn twin(earlier: &Identity, later: &Identity) -> String {
 
 const ADVICE: &str = "run it once, or give one of the two a name and cluster.ordinal of its own";
 
-async fn say(connection: &Connection, hello: bytes::Bytes) -> Result<SendStream, Refusal> {
-    let mut send = connection.open_uni().await.map_err(|_| Refusal::Lost)?;
+async fn send_hello(connection: &Connection, hello: bytes::Bytes) -> Result<SendStream, HandshakeError> {
+    let mut send = connection.open_uni().await.map_err(|_| HandshakeError::Lost)?;
     // This fails only on a closed stream, which the write below reports.
     let _ = send.set_priority(priority::CONTROL);
-    send.write_chunk(hello).await.map_err(|_| Refusal::Lost)?;
+    send.write_chunk(hello).await.map_err(|_| HandshakeError::Lost)?;
     Ok(send)
 }
 
-async fn expect(recv: &mut RecvStream, decoder: &mut Decoder, kind: Kind) -> Result<bytes::Bytes, Refusal> {
+async fn read_frame(recv: &mut RecvStream, decoder: &mut Decoder, kind: Kind) -> Result<bytes::Bytes, HandshakeError> {
     loop {
         match decoder.poll_frame() {
             Ok(Some((found, body))) if found == kind => return Ok(body),
             Ok(Some((found, _))) => {
-                return Err(Refusal::Ours(CloseCode::Malformed, format!("{found:?} where {kind:?} was due")));
+                return Err(HandshakeError::Close(CloseCode::Malformed, format!("{found:?} where {kind:?} was due")));
             }
-            Ok(None) => fill(recv, decoder).await.map_err(|_| Refusal::Lost)?,
-            Err(error) => return Err(Refusal::Ours(CloseCode::Malformed, error.to_string())),
+            Ok(None) => fill(recv, decoder).await.map_err(|_| HandshakeError::Lost)?,
+            Err(error) => return Err(HandshakeError::Close(CloseCode::Malformed, error.to_string())),
         }
     }
 }

@@ -19,7 +19,7 @@ use tokio::sync::{mpsc, oneshot};
 
 use crate::{
     BatchError, ClusterKeys, LANES, NodeId, Pipe, PipeError, PipeUse, RefusalReason, RequestError, RotateError,
-    SendError, View, driver::Input, greeting::Speaker, lane::Lane, link::Link, membership::Identity, pipe,
+    SendError, View, driver::Input, greeting::LocalNode, lane::Lane, link::Link, membership::Identity, pipe,
     refusals::Refusals,
 };
 
@@ -101,8 +101,8 @@ pub struct LinkInfo {
 
 impl LinkInfo {
     /// The sum of one counter over all lanes.
-    pub fn sum(&self, figure: impl Fn(&LaneInfo) -> u64) -> u64 {
-        self.lanes.iter().map(figure).sum()
+    pub fn sum(&self, counter: impl Fn(&LaneInfo) -> u64) -> u64 {
+        self.lanes.iter().map(counter).sum()
     }
 }
 
@@ -212,13 +212,13 @@ impl Stats {
 
 impl Shared {
     /// Counts skipped frames.
-    pub(crate) fn skipped(&self, frames: u64) {
+    pub(crate) fn count_skipped(&self, frames: u64) {
         self.counters.frames_skipped.fetch_add(frames, Relaxed);
     }
 
     /// The local side of a handshake that starts now.
-    pub(crate) fn speaker(&self) -> Speaker {
-        Speaker { me: Identity::clone(&self.me.load()), linked: !self.links.load().is_empty() }
+    pub(crate) fn local_node(&self) -> LocalNode {
+        LocalNode { me: Identity::clone(&self.me.load()), linked: !self.links.load().is_empty() }
     }
 }
 
@@ -226,7 +226,7 @@ impl Mesh {
     /// Queues a frame for a lane of a node; on an error nothing was queued.
     pub fn send(&self, to: NodeId, lane: u8, frame: Bytes) -> Result<(), SendError> {
         let links = self.shared.links.load();
-        self.noted(links.get(&to).ok_or(SendError::NoLink).and_then(|link| link.send(lane, frame)))
+        self.count_if_full(links.get(&to).ok_or(SendError::NoLink).and_then(|link| link.send(lane, frame)))
     }
 
     /// Queues many frames, in order, looking the links up once. Frames of one lane leave together.
@@ -235,7 +235,7 @@ impl Mesh {
         let mut failures = Vec::new();
         for (index, (to, lane, frame)) in batch.into_iter().enumerate() {
             let sent = links.get(&to).ok_or(SendError::NoLink).and_then(|link| link.send(lane, frame));
-            if let Err(error) = self.noted(sent) {
+            if let Err(error) = self.count_if_full(sent) {
                 failures.push((index, error));
             }
         }
@@ -248,7 +248,7 @@ impl Mesh {
         let links = self.shared.links.load();
         let lost = |(to, lane, frame): (NodeId, u8, Bytes)| {
             let sent = links.get(&to).ok_or(SendError::NoLink).and_then(|link| link.send_spare(lane, frame));
-            self.noted(sent).is_err()
+            self.count_if_full(sent).is_err()
         };
         batch.into_iter().map(lost).filter(|lost| *lost).count()
     }
@@ -278,8 +278,8 @@ impl Mesh {
         timeout: Duration,
     ) -> impl Future<Output = Result<Bytes, RequestError>> + Send + use<> {
         let links = self.shared.links.load();
-        let asked = links.get(&to).ok_or(RequestError::NoLink).and_then(|link| link.ask(body, timeout));
-        async move { asked?.await.unwrap_or(Err(RequestError::LinkLost)) }
+        let pending = links.get(&to).ok_or(RequestError::NoLink).and_then(|link| link.request(body, timeout));
+        async move { pending?.await.unwrap_or(Err(RequestError::LinkLost)) }
     }
 
     /// The generation of a node, if there is a link to it.
@@ -292,11 +292,11 @@ impl Mesh {
     pub fn open_pipe(
         &self,
         to: NodeId,
-        what: PipeUse,
+        purpose: PipeUse,
         head: Bytes,
     ) -> impl Future<Output = Result<Pipe, PipeError>> + Send + use<> {
         let (link, shared) = (self.shared.links.load().get(&to).cloned(), self.shared.clone());
-        async move { pipe::open(link.ok_or(PipeError::NoLink)?, shared, what, head).await }
+        async move { pipe::open(link.ok_or(PipeError::NoLink)?, shared, purpose, head).await }
     }
 
     /// The latest view of the cluster.
@@ -361,7 +361,7 @@ impl Mesh {
         Stats { receive_buffer, send_buffer, refused: self.shared.refusals.read(), ..self.shared.counters.read() }
     }
 
-    fn noted(&self, sent: Result<(), SendError>) -> Result<(), SendError> {
+    fn count_if_full(&self, sent: Result<(), SendError>) -> Result<(), SendError> {
         if sent == Err(SendError::Full) {
             count(&self.shared.counters.frames_refused);
         }

@@ -105,7 +105,7 @@ mod tests {
     }
 
     #[test]
-    fn a_key_has_a_name_that_never_changes_and_is_no_part_of_it() {
+    fn the_name_of_a_key_is_stable() {
         let name = ClusterKey::from_bytes(KEY).unwrap().name();
         assert_eq!(name, "23c8641119eb3d08");
     }

@@ -54,7 +54,7 @@ const LARGE: usize = 4 << 10;
 /// The size of a read buffer; the frames read into one buffer share it.
 const READ_BLOCK: usize = 64 << 10;
 /// The minimum free space for a read, so that reads do not shrink at the end of a buffer.
-const READ_LEAST: usize = 4 << 10;
+const READ_MIN: usize = 4 << 10;
 
 /// The sending half: the queue and its counters.
 #[derive(Debug, Default)]
@@ -121,13 +121,13 @@ impl Lane {
         self.push_below(LANE_SPARE_BYTES, FRAGMENTED_SOFT_BYTES / 4, frame)
     }
 
-    fn push_below(&self, most: usize, most_fragmented: usize, frame: Bytes) -> Result<(), SendError> {
+    fn push_below(&self, limit: usize, fragment_limit: usize, frame: Bytes) -> Result<(), SendError> {
         if frame.len() > MAX_MESSAGE {
             return Err(SendError::TooLarge);
         }
         let mut queue = self.lock();
         let is_fragmented = frame.len() > MAX_FRAME;
-        if queue.bytes >= most || (is_fragmented && queue.fragment_bytes >= most_fragmented) {
+        if queue.bytes >= limit || (is_fragmented && queue.fragment_bytes >= fragment_limit) {
             self.refused.fetch_add(1, Relaxed);
             return Err(SendError::Full);
         }
@@ -272,12 +272,12 @@ pub(crate) async fn read<F: Future<Output = ()>>(
                 | Kind::Lane
                 | Kind::Gossip
                 | Kind::Request
-                | Kind::Answer
+                | Kind::Reply
                 | Kind::Refused
                 | Kind::PushPull
                 | Kind::Pipe
                 | Kind::Piece
-                | Kind::Took => return Err(FrameError::Malformed("lane").into()),
+                | Kind::PipeAck => return Err(FrameError::Malformed("lane").into()),
             }
         }
         skipped(decoder.take_skipped());
@@ -288,7 +288,7 @@ pub(crate) async fn read<F: Future<Output = ()>>(
 
 /// Reads the available bytes into the decoder, at most to the end of its buffer.
 pub(crate) async fn fill(stream: &mut RecvStream, decoder: &mut Decoder) -> Result<(), ReadError> {
-    let buffer = decoder.buffer(READ_LEAST, READ_BLOCK);
+    let buffer = decoder.buffer(READ_MIN, READ_BLOCK);
     let room = buffer.capacity() - buffer.len();
     match stream.read_chunk(room, true).await {
         Ok(Some(chunk)) => {
@@ -340,7 +340,7 @@ mod tests {
     }
 
     #[test]
-    fn what_may_be_lost_leaves_room_for_what_may_not() {
+    fn best_effort_frames_leave_room_for_reliable_frames() {
         let lane = Lane::default();
         while lane.push_spare(Bytes::from(vec![0; 64 << 10])).is_ok() {}
         assert_eq!(lane.queued_bytes(), LANE_SPARE_BYTES);
@@ -362,7 +362,7 @@ mod tests {
     }
 
     #[test]
-    fn a_lane_refuses_beyond_its_bound_and_takes_again_after_a_write() {
+    fn a_full_lane_refuses_frames_until_a_write_completes() {
         let lane = Lane::default();
         let frame = Bytes::from(vec![0; MAX_FRAME - 1]);
         assert_eq!(lane.push(Bytes::from(vec![0; MAX_MESSAGE + 1])), Err(SendError::TooLarge));

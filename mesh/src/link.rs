@@ -24,12 +24,12 @@ use crate::{
     close::{CloseCode, close},
     driver::Input,
     endpoint::priority,
-    greeting::{Control, Greeted, Way},
+    greeting::{Authenticated, Control, Direction},
     handle::Shared,
     lane::{self, Lane, MAX_FRAME, ReadError, fill},
     membership::{Identity, MAX_PACKET},
     pipe::{self, Pipes},
-    request::{self, Answered, Ask, Asks},
+    request::{self, PendingRequest, ReplyReceiver, RequestQueue},
     wire::{
         control::MAX_HELLO,
         header::{Decoder, FrameError, Kind, frame},
@@ -37,10 +37,10 @@ use crate::{
 };
 
 /// Gossip that cannot be sent within this time is stale and is dropped. This also bounds how much gossip can wait.
-const GOSSIP_PATIENCE: Duration = Duration::from_secs(1);
+const GOSSIP_TIMEOUT: Duration = Duration::from_secs(1);
 /// When a later incarnation of a node connects, the earlier one is considered dead unless it replies within this time.
 /// It is shorter than the handshake timeout, because the later incarnation waits meanwhile.
-const TWIN_PATIENCE: Duration = Duration::from_millis(400);
+const TWIN_PROBE_TIMEOUT: Duration = Duration::from_millis(400);
 
 const _: () =
     assert!(MAX_HELLO <= MAX_FRAME && LANES <= 8, "`opened` has one bit per lane, and a hello must fit in a frame");
@@ -66,7 +66,7 @@ pub(crate) struct Link {
     pub(crate) peer: Identity,
     pub(crate) connection: Connection,
     lanes: [Lane; LANES as usize],
-    asks: Asks,
+    requests: RequestQueue,
     pub(crate) pipes: Pipes,
     ended: CancellationToken,
     up: AtomicBool,
@@ -78,13 +78,13 @@ pub(crate) struct Link {
 
 impl Link {
     /// Creates a link over an authenticated connection; [`start`] spawns its tasks.
-    pub(crate) fn new(peer: Identity, connection: Connection) -> (Arc<Link>, mpsc::UnboundedReceiver<Ask>) {
-        let (asks, waiting) = Asks::new();
+    pub(crate) fn new(peer: Identity, connection: Connection) -> (Arc<Link>, mpsc::UnboundedReceiver<PendingRequest>) {
+        let (requests, waiting) = RequestQueue::new();
         let link = Link {
             peer,
             connection,
             lanes: Default::default(),
-            asks,
+            requests,
             pipes: Pipes::default(),
             ended: CancellationToken::new(),
             up: AtomicBool::new(true),
@@ -131,8 +131,8 @@ impl Link {
     }
 
     /// Queues a request.
-    pub(crate) fn ask(&self, body: Bytes, timeout: Duration) -> Result<Answered, RequestError> {
-        self.asks.ask(body, timeout)
+    pub(crate) fn request(&self, body: Bytes, timeout: Duration) -> Result<ReplyReceiver, RequestError> {
+        self.requests.push(body, timeout)
     }
 
     /// Sends a gossip packet as a datagram if it fits, otherwise on its own stream. Delivery is best effort.
@@ -151,7 +151,7 @@ impl Link {
                 let _ = stream.finish();
             }
         };
-        tracker.spawn(tokio::time::timeout(GOSSIP_PATIENCE, send));
+        tracker.spawn(tokio::time::timeout(GOSSIP_TIMEOUT, send));
     }
 
     /// Stops the link's tasks and all further events from it.
@@ -190,7 +190,7 @@ pub(crate) fn start<H: Handler>(
     link: &Arc<Link>,
     control: Control,
     open: bool,
-    waiting: mpsc::UnboundedReceiver<Ask>,
+    waiting: mpsc::UnboundedReceiver<PendingRequest>,
 ) {
     let spawn = Spawn { link: link.clone(), tracker: context.tracker.clone() };
     spawn.task(serve_control(context.shared.clone(), link.clone(), control, open));
@@ -198,15 +198,15 @@ pub(crate) fn start<H: Handler>(
         spawn.task(serve_lane(link.clone(), number));
     }
     spawn.task(accept_streams(context.clone(), link.clone()));
-    spawn.task(accept_questions(context.clone(), link.clone()));
-    spawn.task(serve_asks(context.tracker.clone(), link.clone(), waiting));
+    spawn.task(accept_requests(context.clone(), link.clone()));
+    spawn.task(send_requests(context.tracker.clone(), link.clone(), waiting));
     spawn.task(read_datagrams(context.inputs.clone(), link.clone()));
     context.tracker.spawn(watch(context.inputs.clone(), link.clone()));
 }
 
 /// Splits an authenticated connection into its QUIC connection, peer identity and control streams.
-pub(crate) fn split(greeted: Greeted) -> (Connection, Identity, Control) {
-    (greeted.connection, greeted.hello.identity, greeted.control)
+pub(crate) fn split(peer: Authenticated) -> (Connection, Identity, Control) {
+    (peer.connection, peer.hello.identity, peer.control)
 }
 
 struct Spawn {
@@ -240,7 +240,7 @@ async fn serve_control(shared: Arc<Shared>, link: Arc<Link>, mut control: Contro
     }
     loop {
         let polled = control.decoder.poll_frame();
-        shared.skipped(control.decoder.take_skipped());
+        shared.count_skipped(control.decoder.take_skipped());
         match polled {
             Ok(Some((kind, _))) => return link.malformed(&format!("{kind:?} on the control stream")),
             Ok(None) => {
@@ -274,7 +274,7 @@ async fn serve_stream<H: Handler>(context: Context<H>, link: Arc<Link>, mut stre
     let mut decoder = Decoder::new(MAX_PACKET);
     let first = loop {
         let polled = decoder.poll_frame();
-        context.shared.skipped(decoder.take_skipped());
+        context.shared.count_skipped(decoder.take_skipped());
         match polled {
             Ok(Some(first)) => break first,
             Ok(None) => {
@@ -307,7 +307,7 @@ async fn read_lane<H: Handler>(context: &Context<H>, link: &Link, number: u8, st
         }
         up
     };
-    let skipped = |frames| context.shared.skipped(frames);
+    let skipped = |frames| context.shared.count_skipped(frames);
     match lane::read(lane, stream, decoder, || context.handler.ready(number), deliver, skipped).await {
         Ok(()) => {}
         Err(ReadError::Frame(error)) => link.malformed(&error),
@@ -315,16 +315,16 @@ async fn read_lane<H: Handler>(context: &Context<H>, link: &Link, number: u8, st
     }
 }
 
-async fn accept_questions<H: Handler>(context: Context<H>, link: Arc<Link>) {
+async fn accept_requests<H: Handler>(context: Context<H>, link: Arc<Link>) {
     let spawn = Spawn { link: link.clone(), tracker: context.tracker.clone() };
     while let Ok((send, recv)) = link.connection.accept_bi().await {
-        spawn.task(serve_question(context.clone(), link.clone(), send, recv));
+        spawn.task(serve_request(context.clone(), link.clone(), send, recv));
     }
 }
 
-async fn serve_question<H: Handler>(context: Context<H>, link: Arc<Link>, send: SendStream, mut recv: RecvStream) {
+async fn serve_request<H: Handler>(context: Context<H>, link: Arc<Link>, send: SendStream, mut recv: RecvStream) {
     let mut decoder = Decoder::new(request::MAX_FIRST);
-    let answer = match request::receive(&mut recv, &mut decoder).await {
+    let reply = match request::receive(&mut recv, &mut decoder).await {
         Some((Kind::Pipe, body)) => {
             let shared = context.shared.clone();
             match pipe::accept(&link, shared, (send, recv), decoder, &body) {
@@ -337,33 +337,33 @@ async fn serve_question<H: Handler>(context: Context<H>, link: Arc<Link>, send: 
             return;
         }
         Some((Kind::Request, body)) => {
-            let (answer, answered) = oneshot::channel();
+            let (reply, replied) = oneshot::channel();
             if !link.is_up() {
                 return;
             }
-            let responder = Responder { answer };
+            let responder = Responder { reply };
             context.handler.handle(Event::Request { from: link.peer.node, body, responder });
-            answered.await.ok()
+            replied.await.ok()
         }
         Some((Kind::PushPull, body)) => {
-            let (answer, answered) = oneshot::channel();
-            let question = Input::Roster { body, answer: Some(answer) };
-            if context.inputs.send(question).await.is_err() {
+            let (reply, replied) = oneshot::channel();
+            let input = Input::Roster { body, reply: Some(reply) };
+            if context.inputs.send(input).await.is_err() {
                 return;
             }
-            answered.await.ok()
+            replied.await.ok()
         }
         Some(_) | None => {
             context.shared.refusals.count(RefusalReason::Question);
             None
         }
     };
-    request::respond(send, answer).await;
+    request::respond(send, reply).await;
 }
 
-async fn serve_asks(tracker: TaskTracker, link: Arc<Link>, mut waiting: mpsc::UnboundedReceiver<Ask>) {
-    while let Some(ask) = waiting.recv().await {
-        tracker.spawn(request::ask(link.connection.clone(), ask));
+async fn send_requests(tracker: TaskTracker, link: Arc<Link>, mut waiting: mpsc::UnboundedReceiver<PendingRequest>) {
+    while let Some(pending) = waiting.recv().await {
+        tracker.spawn(request::send(link.connection.clone(), pending));
     }
 }
 
@@ -380,22 +380,22 @@ fn offer(inputs: &mpsc::Sender<Input>, packet: Bytes) {
 
 /// Probes the earlier incarnation of a node whose later incarnation just connected, and reports the result to the
 /// driver.
-pub(crate) async fn ask_earlier(
+pub(crate) async fn probe_earlier(
     inputs: mpsc::Sender<Input>,
     earlier: Arc<Link>,
     roster: Bytes,
-    greeted: Box<Greeted>,
-    way: Way,
+    peer: Box<Authenticated>,
+    direction: Direction,
 ) {
-    let answers = request::push_pull(earlier.connection.clone(), roster, TWIN_PATIENCE).await.is_some();
+    let alive = request::push_pull(earlier.connection.clone(), roster, TWIN_PROBE_TIMEOUT).await.is_some();
     // The driver may be gone already.
-    let _ = inputs.send(Input::Asked { greeted, way, earlier, answers }).await;
+    let _ = inputs.send(Input::TwinProbed { peer, direction, earlier, alive }).await;
 }
 
 /// Exchanges rosters with the peer and passes the peer's roster to the driver.
 pub(crate) async fn push_pull(inputs: mpsc::Sender<Input>, link: Arc<Link>, roster: Bytes, limit: Duration) {
     if let Some(body) = request::push_pull(link.connection.clone(), roster, limit).await {
         // The driver may be gone already.
-        let _ = inputs.send(Input::Roster { body, answer: None }).await;
+        let _ = inputs.send(Input::Roster { body, reply: None }).await;
     }
 }

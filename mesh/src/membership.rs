@@ -157,7 +157,7 @@ impl Membership {
             return Ok(());
         }
         let result = self.foca.handle_data(packet, &mut self.effects);
-        self.absorb(now);
+        self.drain_effects(now);
         result
     }
 
@@ -166,17 +166,17 @@ impl Membership {
         let members = decode_roster(body)?;
         let me = self.foca.identity().node;
         for member in members.iter().filter(|member| member.id().node == me) {
-            self.hear_of_ourselves(member);
+            self.handle_own_entry(member);
         }
         self.apply(members, now);
         Ok(())
     }
 
-    fn hear_of_ourselves(&mut self, said: &Member<Identity>) {
-        let (me, other) = (self.foca.identity(), said.id());
-        if other == me && said.state() == State::Suspect {
+    fn handle_own_entry(&mut self, entry: &Member<Identity>) {
+        let (me, other) = (self.foca.identity(), entry.id());
+        if other == me && entry.state() == State::Suspect {
             let known = if self.refuted.0 == me.edition { self.refuted.1 } else { 0 };
-            self.refuted = (me.edition, known.max(said.incarnation().saturating_add(1)));
+            self.refuted = (me.edition, known.max(entry.incarnation().saturating_add(1)));
         } else if other.generation == me.generation && other.edition > me.edition {
             self.outputs.push_back(Output::StartedTwice { edition: other.edition });
         }
@@ -219,7 +219,7 @@ impl Membership {
         if !self.left {
             self.left = true;
             log_error(self.foca.leave_cluster(&mut self.effects));
-            self.absorb(now);
+            self.drain_effects(now);
             // The datagram may be lost and is never repeated, so also notify each peer over a stream.
             let peers = self.foca.iter_members().map(|member| Output::PushPull { with: member.id().node });
             self.outputs.extend(peers);
@@ -233,10 +233,10 @@ impl Membership {
                 continue;
             }
             log_error(self.foca.handle_timer(timer, &mut self.effects));
-            self.absorb(now);
+            self.drain_effects(now);
         }
         if now >= self.next_push_pull {
-            self.push_pull_with_someone(now);
+            self.push_pull_with_random_peers(now);
         }
         if now >= self.next_reconcile {
             self.next_reconcile = now + RECONCILE;
@@ -270,7 +270,7 @@ impl Membership {
             return;
         }
         log_error(self.foca.apply_many(members.into_iter(), true, &mut self.effects));
-        self.absorb(now);
+        self.drain_effects(now);
     }
 
     fn reintroduce(&mut self, me: Identity, now: Instant) {
@@ -289,18 +289,18 @@ impl Membership {
         !suspects.any(|member| member.id() == member_id && member.incarnation() == *incarnation)
     }
 
-    fn push_pull_with_someone(&mut self, now: Instant) {
+    fn push_pull_with_random_peers(&mut self, now: Instant) {
         let members = self.foca.num_members();
         let period = if members > LARGE_CLUSTER { LARGE_PUSH_PULL } else { self.timings.push_pull };
         self.next_push_pull = now + self.rng.between(period * 3 / 4, period * 5 / 4);
-        let alive = self.anyone(|state| state != State::Down);
+        let alive = self.random_peer(|state| state != State::Down);
         // Otherwise two nodes that declared each other down while their link stayed up would never reconcile.
-        let down = self.anyone(|state| state == State::Down);
+        let down = self.random_peer(|state| state == State::Down);
         self.outputs.extend(alive.into_iter().chain(down).map(|with| Output::PushPull { with }));
     }
 
     /// A random peer whose state satisfies `wanted`.
-    fn anyone(&mut self, wanted: impl Fn(State) -> bool) -> Option<NodeId> {
+    fn random_peer(&mut self, wanted: impl Fn(State) -> bool) -> Option<NodeId> {
         let candidates: Vec<NodeId> =
             self.peers().filter(|peer| wanted(peer.state())).map(|peer| peer.id().node).collect();
         let pick = self.rng.below(u64::try_from(candidates.len()).unwrap_or(0));
@@ -308,7 +308,7 @@ impl Membership {
     }
 
     /// Converts the effects of the last call into foca to outputs, timers and view updates.
-    fn absorb(&mut self, now: Instant) {
+    fn drain_effects(&mut self, now: Instant) {
         for (to, packet) in self.effects.packets.drain(..) {
             self.outputs.push_back(Output::Send { to, packet });
         }

@@ -4,7 +4,7 @@
 //! - The lower ordinal dials immediately; the higher one dials only after some time without a link.
 //! - At most one dial per peer is in progress. Retries use exponential backoff with full jitter.
 //! - A peer that is down is dialled only when there is gossip to send to it.
-//! - Only the lower ordinal chooses the link ([`judge`]), so the two sides never close each other's choice.
+//! - Only the lower ordinal chooses the link ([`decide`]), so the two sides never close each other's choice.
 
 use std::{
     collections::BTreeMap,
@@ -21,7 +21,7 @@ pub(crate) enum Verdict {
     Link,
     /// A link to an earlier incarnation of the node exists. The connection replaces it only if that incarnation fails a
     /// probe.
-    Ask,
+    ProbeEarlier,
     /// The connection is closed and the existing link stays.
     Close(CloseCode),
 }
@@ -29,11 +29,11 @@ pub(crate) enum Verdict {
 /// Decides about an authenticated connection to a peer of this `generation`. `linked` is the generation of the existing
 /// link to the node, and `known` is the latest one in the membership. The higher ordinal (`lower` is false) has
 /// received `Open` and accepts the peer's choice.
-pub(crate) fn judge(lower: bool, linked: Option<u64>, known: Option<u64>, generation: u64) -> Verdict {
+pub(crate) fn decide(lower: bool, linked: Option<u64>, known: Option<u64>, generation: u64) -> Verdict {
     if linked.max(known).is_some_and(|latest| latest > generation) {
         Verdict::Close(CloseCode::Superseded)
     } else if linked.is_some_and(|linked| linked < generation) {
-        Verdict::Ask
+        Verdict::ProbeEarlier
     } else if lower && linked == Some(generation) {
         Verdict::Close(CloseCode::Duplicate)
     } else {
@@ -71,7 +71,7 @@ impl Peers {
         if node == self.me {
             return;
         }
-        let first = now + self.patience(node);
+        let first = now + self.dial_delay(node);
         let fresh =
             Peer { addr, generation, alive: false, linked: false, dialling: false, failures: 0, next_dial: first };
         let peer = self.peers.entry(node).or_insert(fresh);
@@ -106,7 +106,7 @@ impl Peers {
 
     /// Records that the link to `node` has closed, and schedules a redial.
     pub(crate) fn handle_link_down(&mut self, node: NodeId, now: Instant) {
-        let wait = self.patience(node) + self.rng.between(Duration::ZERO, self.timings.backoff_min);
+        let wait = self.dial_delay(node) + self.rng.between(Duration::ZERO, self.timings.backoff_min);
         if let Some(peer) = self.peers.get_mut(&node) {
             (peer.linked, peer.next_dial) = (false, now + wait);
         }
@@ -123,24 +123,24 @@ impl Peers {
 
     /// A peer to dial now.
     pub(crate) fn poll_dial(&mut self, now: Instant) -> Option<(NodeId, SocketAddr)> {
-        let (node, peer) = self.peers.iter_mut().find(|(_, peer)| peer.waits() && peer.next_dial <= now)?;
+        let (node, peer) = self.peers.iter_mut().find(|(_, peer)| peer.needs_dial() && peer.next_dial <= now)?;
         peer.dialling = true;
         Some((*node, peer.addr))
     }
 
     /// When the next dial is due.
     pub(crate) fn poll_timeout(&self) -> Option<Instant> {
-        self.peers.values().filter(|peer| peer.waits()).map(|peer| peer.next_dial).min()
+        self.peers.values().filter(|peer| peer.needs_dial()).map(|peer| peer.next_dial).min()
     }
 
     /// How long to wait for the peer to dial first.
-    fn patience(&self, node: NodeId) -> Duration {
+    fn dial_delay(&self, node: NodeId) -> Duration {
         if self.me < node { Duration::ZERO } else { self.timings.higher_dials_after }
     }
 }
 
 impl Peer {
-    fn waits(&self) -> bool {
+    fn needs_dial(&self) -> bool {
         self.alive && !self.linked && !self.dialling
     }
 }
@@ -165,9 +165,9 @@ mod tests {
         let (mut higher, now) = peers(2);
         higher.handle_member(NodeId(1), 1, addr(), true, now);
         assert_eq!(higher.poll_dial(now), None);
-        let patience = Timings::default().higher_dials_after;
-        assert_eq!(higher.poll_timeout(), Some(now + patience));
-        assert_eq!(higher.poll_dial(now + patience), Some((NodeId(1), addr())));
+        let dial_delay = Timings::default().higher_dials_after;
+        assert_eq!(higher.poll_timeout(), Some(now + dial_delay));
+        assert_eq!(higher.poll_dial(now + dial_delay), Some((NodeId(1), addr())));
     }
 
     #[test]
@@ -186,18 +186,18 @@ mod tests {
     fn failed_dials_back_off_with_jitter_up_to_the_limit() {
         let (mut peers, mut now) = peers(0);
         peers.handle_member(NodeId(1), 1, addr(), true, now);
-        let mut waits = Vec::new();
+        let mut needs_dial = Vec::new();
         for _ in 0..40 {
             assert!(peers.poll_dial(now).is_some());
             peers.handle_dial_failed(NodeId(1), now);
             let next = peers.poll_timeout().unwrap();
-            waits.push(next - now);
+            needs_dial.push(next - now);
             now = next;
         }
         let timings = Timings::default();
-        assert!(waits.iter().all(|wait| *wait >= timings.backoff_min && *wait <= timings.backoff_max));
-        assert!(waits[20..].iter().max() > waits[20..].iter().min());
-        assert!(waits[20..].iter().any(|wait| *wait > Duration::from_secs(2)));
+        assert!(needs_dial.iter().all(|wait| *wait >= timings.backoff_min && *wait <= timings.backoff_max));
+        assert!(needs_dial[20..].iter().max() > needs_dial[20..].iter().min());
+        assert!(needs_dial[20..].iter().any(|wait| *wait > Duration::from_secs(2)));
     }
 
     #[test]
@@ -222,8 +222,8 @@ mod tests {
     }
 
     #[test]
-    fn the_first_connection_of_a_process_is_its_link_and_a_later_process_is_taken_when_the_earlier_has_none() {
-        let lower = |linked, known, generation| judge(true, linked, known, generation);
+    fn the_first_connection_of_the_latest_incarnation_becomes_the_link() {
+        let lower = |linked, known, generation| decide(true, linked, known, generation);
         assert_eq!(lower(None, None, 7), Verdict::Link);
         assert_eq!(lower(Some(7), Some(7), 7), Verdict::Close(CloseCode::Duplicate));
         assert_eq!(lower(None, Some(7), 8), Verdict::Link);
@@ -232,15 +232,15 @@ mod tests {
     }
 
     #[test]
-    fn the_higher_ordinal_takes_the_connection_it_was_told_to() {
-        assert_eq!(judge(false, Some(7), Some(7), 7), Verdict::Link);
-        assert_eq!(judge(false, Some(8), None, 7), Verdict::Close(CloseCode::Superseded));
+    fn the_higher_ordinal_accepts_the_connection_chosen_by_the_lower() {
+        assert_eq!(decide(false, Some(7), Some(7), 7), Verdict::Link);
+        assert_eq!(decide(false, Some(8), None, 7), Verdict::Close(CloseCode::Superseded));
     }
 
     #[test]
-    fn a_later_process_of_a_linked_node_waits_until_the_earlier_was_asked() {
-        assert_eq!(judge(true, Some(7), Some(7), 8), Verdict::Ask);
-        assert_eq!(judge(false, Some(7), Some(7), 8), Verdict::Ask);
-        assert_eq!(judge(true, Some(7), Some(9), 8), Verdict::Close(CloseCode::Superseded));
+    fn a_later_incarnation_waits_until_the_linked_one_is_probed() {
+        assert_eq!(decide(true, Some(7), Some(7), 8), Verdict::ProbeEarlier);
+        assert_eq!(decide(false, Some(7), Some(7), 8), Verdict::ProbeEarlier);
+        assert_eq!(decide(true, Some(7), Some(9), 8), Verdict::Close(CloseCode::Superseded));
     }
 }

@@ -40,7 +40,7 @@ const WINDOW: usize = 32 << 10;
 /// no third frame.
 const FREE: usize = 1 << 10;
 /// The QUIC error code of a reset pipe. Its value has no meaning.
-const GIVEN_UP: VarInt = VarInt::from_u32(0);
+const RESET_CODE: VarInt = VarInt::from_u32(0);
 
 /// The purpose of a pipe. Each has its own budget, so long-lived pipes cannot displace short-lived ones.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -53,7 +53,7 @@ pub enum PipeUse {
 
 impl PipeUse {
     fn from_byte(byte: u8) -> Option<PipeUse> {
-        [PipeUse::Brief, PipeUse::Lasting].into_iter().find(|what| *what as u8 == byte)
+        [PipeUse::Brief, PipeUse::Lasting].into_iter().find(|purpose| *purpose as u8 == byte)
     }
 }
 
@@ -81,43 +81,48 @@ pub enum PipeError {
 /// [`Pipe::recv`] must run concurrently, because only `recv` processes the peer's acknowledgements.
 #[derive(Debug)]
 pub struct Pipe {
-    outlet: tokio::sync::Mutex<SendStream>,
+    writer: tokio::sync::Mutex<SendStream>,
     finished: AtomicBool,
-    inlet: tokio::sync::Mutex<Inlet>,
+    reader: tokio::sync::Mutex<Reader>,
     /// Flow control for sent bytes.
     account: Account,
     /// Flow control for received bytes.
-    taken: Mutex<Taken>,
+    unacked: Mutex<Unacked>,
     shared: Arc<Shared>,
     /// Counts against the limit of open pipes, if this node opened the pipe.
-    _place: Option<OwnedSemaphorePermit>,
+    _permit: Option<OwnedSemaphorePermit>,
 }
 
 #[derive(Debug)]
-struct Inlet {
+struct Reader {
     stream: RecvStream,
     decoder: Decoder,
 }
 
 /// Received bytes that have not been acknowledged yet.
 #[derive(Debug, Default)]
-struct Taken {
+struct Unacked {
     /// All unacknowledged bytes.
-    came: usize,
+    received: usize,
     /// The unacknowledged bytes that the application has consumed.
-    passed: usize,
+    consumed: usize,
 }
 
 /// Opens a pipe over a link.
-pub(crate) async fn open(link: Arc<Link>, shared: Arc<Shared>, what: PipeUse, head: Bytes) -> Result<Pipe, PipeError> {
+pub(crate) async fn open(
+    link: Arc<Link>,
+    shared: Arc<Shared>,
+    purpose: PipeUse,
+    head: Bytes,
+) -> Result<Pipe, PipeError> {
     if head.len() > MAX_HEAD {
         return Err(PipeError::TooLarge);
     }
-    let place = link.pipes.place(what).ok_or(PipeError::Full)?;
+    let permit = link.pipes.permit(purpose).ok_or(PipeError::Full)?;
     let (send, recv) = link.connection.open_bi().await.map_err(|_| PipeError::Lost)?;
-    let pipe = Pipe::new((send, recv), Decoder::new(PIECE), &link.pipes, what, shared, Some(place));
+    let pipe = Pipe::new((send, recv), Decoder::new(PIECE), &link.pipes, purpose, shared, Some(permit));
     let mut body = Vec::with_capacity(1 + head.len());
-    body.push(what as u8);
+    body.push(purpose as u8);
     body.extend_from_slice(&head);
     pipe.write(frame(Kind::Pipe, &body)).await?;
     Ok(pipe)
@@ -132,10 +137,10 @@ pub(crate) fn accept(
     mut decoder: Decoder,
     body: &Bytes,
 ) -> Option<(Bytes, Pipe)> {
-    let what = PipeUse::from_byte(*body.first()?)?;
+    let purpose = PipeUse::from_byte(*body.first()?)?;
     let head = Some(body.slice(1..)).filter(|head| head.len() <= MAX_HEAD)?;
     decoder.allow(PIECE);
-    Some((head, Pipe::new(streams, decoder, &link.pipes, what, shared, None)))
+    Some((head, Pipe::new(streams, decoder, &link.pipes, purpose, shared, None)))
 }
 
 impl Pipe {
@@ -143,20 +148,20 @@ impl Pipe {
         (send, stream): (SendStream, RecvStream),
         decoder: Decoder,
         pipes: &Pipes,
-        what: PipeUse,
+        purpose: PipeUse,
         shared: Arc<Shared>,
-        place: Option<OwnedSemaphorePermit>,
+        permit: Option<OwnedSemaphorePermit>,
     ) -> Pipe {
         // This fails only on a closed stream, which the next write reports.
         let _ = send.set_priority(priority::PIPE);
         Pipe {
-            outlet: send.into(),
+            writer: send.into(),
             finished: AtomicBool::new(false),
-            inlet: Inlet { stream, decoder }.into(),
-            account: Account::new(pipes.budget(what)),
-            taken: Mutex::default(),
+            reader: Reader { stream, decoder }.into(),
+            account: Account::new(pipes.budget(purpose)),
+            unacked: Mutex::default(),
             shared,
-            _place: place,
+            _permit: permit,
         }
     }
 
@@ -168,7 +173,7 @@ impl Pipe {
     pub async fn send(&self, mut bytes: Bytes) -> Result<(), PipeError> {
         while !bytes.is_empty() {
             let piece = bytes.split_to(bytes.len().min(PIECE));
-            self.account.owe(piece.len()).await;
+            self.account.reserve(piece.len()).await;
             add(&self.shared.counters.pipe_bytes_sent, piece.len());
             self.write(frame(Kind::Piece, &piece)).await?;
         }
@@ -181,17 +186,17 @@ impl Pipe {
     /// # Errors
     /// The pipe was lost or the peer violated the protocol. The pipe must then be dropped.
     pub async fn recv(&self) -> Result<Option<Bytes>, PipeError> {
-        let mut inlet = self.inlet.lock().await;
-        let Inlet { stream, decoder } = &mut *inlet;
+        let mut reader = self.reader.lock().await;
+        let Reader { stream, decoder } = &mut *reader;
         loop {
             let polled = decoder.poll_frame();
-            self.shared.skipped(decoder.take_skipped());
+            self.shared.count_skipped(decoder.take_skipped());
             match polled {
-                Ok(Some((Kind::Piece, piece))) if self.came(piece.len()) => {
+                Ok(Some((Kind::Piece, piece))) if self.count_received(piece.len()) => {
                     add(&self.shared.counters.pipe_bytes_received, piece.len());
                     return Ok(Some(piece));
                 }
-                Ok(Some((Kind::Took, body))) if self.account.settle(&body) => {}
+                Ok(Some((Kind::PipeAck, body))) if self.account.acknowledge(&body) => {}
                 Ok(Some(_)) | Err(_) => return Err(self.malformed()),
                 Ok(None) => match fill(stream, decoder).await {
                     Ok(true) => {}
@@ -209,40 +214,40 @@ impl Pipe {
     /// # Errors
     /// The peer dropped the pipe, or the link was lost.
     pub async fn took(&self, bytes: usize) -> Result<(), PipeError> {
-        let passed = {
-            let mut taken = self.taken();
-            taken.passed += bytes;
-            if taken.passed < FREE || self.finished.load(Relaxed) {
+        let consumed = {
+            let mut taken = self.unacked();
+            taken.consumed += bytes;
+            if taken.consumed < FREE || self.finished.load(Relaxed) {
                 return Ok(());
             }
-            let passed = std::mem::take(&mut taken.passed);
-            taken.came = taken.came.saturating_sub(passed);
-            passed
+            let consumed = std::mem::take(&mut taken.consumed);
+            taken.received = taken.received.saturating_sub(consumed);
+            consumed
         };
         // The value is at most `WINDOW`.
-        let passed = u32::try_from(passed).unwrap_or(u32::MAX);
-        self.write(frame(Kind::Took, &passed.to_be_bytes())).await
+        let consumed = u32::try_from(consumed).unwrap_or(u32::MAX);
+        self.write(frame(Kind::PipeAck, &consumed.to_be_bytes())).await
     }
 
     /// Ends the sending direction. Data already sent is delivered even if the pipe is then dropped. Acknowledgements
     /// stop too, so the peer can send at most one more window.
     pub async fn finish(&self) {
-        let mut outlet = self.outlet.lock().await;
+        let mut writer = self.writer.lock().await;
         // This fails only if the stream is already closed.
-        let _ = outlet.finish();
+        let _ = writer.finish();
         self.finished.store(true, Relaxed);
     }
 
     /// Counts received bytes, and returns `false` if there are none or they exceed the window.
-    fn came(&self, bytes: usize) -> bool {
-        let mut taken = self.taken();
-        taken.came += bytes;
-        bytes > 0 && taken.came <= WINDOW
+    fn count_received(&self, bytes: usize) -> bool {
+        let mut taken = self.unacked();
+        taken.received += bytes;
+        bytes > 0 && taken.received <= WINDOW
     }
 
-    fn taken(&self) -> MutexGuard<'_, Taken> {
+    fn unacked(&self) -> MutexGuard<'_, Unacked> {
         // A poisoned lock is safe to use: no update of the two counters can panic halfway.
-        self.taken.lock().unwrap_or_else(PoisonError::into_inner)
+        self.unacked.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     fn malformed(&self) -> PipeError {
@@ -251,7 +256,7 @@ impl Pipe {
     }
 
     async fn write(&self, frame: Bytes) -> Result<(), PipeError> {
-        self.outlet.lock().await.write_chunk(frame).await.map_err(|_| PipeError::Lost)
+        self.writer.lock().await.write_chunk(frame).await.map_err(|_| PipeError::Lost)
     }
 }
 
@@ -259,7 +264,7 @@ impl Drop for Pipe {
     fn drop(&mut self) {
         if !*self.finished.get_mut() {
             // This fails only if the stream is already closed.
-            let _ = self.outlet.get_mut().reset(GIVEN_UP);
+            let _ = self.writer.get_mut().reset(RESET_CODE);
         }
     }
 }

@@ -1,7 +1,7 @@
 //! Counts refused connections and messages by reason, and logs failed connections.
 //!
 //! The set of reasons is fixed, and a refusal changes only its counter. Failures of authenticated peers are logged
-//! immediately. Those of unauthenticated clients are logged at most once per [`QUIET`], so they cannot flood the log.
+//! immediately. Those of unauthenticated clients are logged at most once per [`WARNING_INTERVAL`], so they cannot flood the log.
 
 use std::{
     net::SocketAddr,
@@ -11,11 +11,11 @@ use std::{
 
 use crate::{
     close::{Failure, FailureKind},
-    greeting::{Target, Way},
+    greeting::{Direction, Target},
 };
 
 /// The minimum interval between warnings about unauthenticated clients.
-const QUIET: Duration = Duration::from_secs(10);
+const WARNING_INTERVAL: Duration = Duration::from_secs(10);
 
 /// The reason why a connection or a message was refused.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -73,39 +73,39 @@ impl Refusals {
 
 /// Logs failed connections, with a rate limit for unauthenticated clients.
 #[derive(Debug, Default)]
-pub(crate) struct Told {
+pub(crate) struct FailureLog {
     last: Option<Instant>,
-    unsaid: u64,
+    suppressed: u64,
 }
 
-impl Told {
+impl FailureLog {
     /// Logs a failure. Those that need an operator's attention are warnings or errors.
-    pub(crate) fn tell(&mut self, failure: &Failure, way: Way, now: Instant) {
+    pub(crate) fn log(&mut self, failure: &Failure, way: Direction, now: Instant) {
         let reason = &failure.reason;
         match (failure.kind, way) {
-            (FailureKind::Handshake, Way::Dialled(Target { addr, .. })) => {
+            (FailureKind::Handshake, Direction::Dialled(Target { addr, .. })) => {
                 tracing::warn!(%addr, reason, "the dialled address does not share our cluster key or protocol");
             }
-            (FailureKind::Handshake, Way::Accepted(addr)) => self.tell_of_stranger(addr, reason, now),
+            (FailureKind::Handshake, Direction::Accepted(addr)) => self.log_unauthenticated(addr, reason, now),
             (FailureKind::Refused, _) => {
                 tracing::warn!(?way, reason, "a connection with a node of this cluster was refused")
             }
             (FailureKind::Superseded | FailureKind::Twin, _) => {
                 tracing::error!(?way, reason, "this node was started twice");
             }
-            (FailureKind::Silent | FailureKind::Duplicate | FailureKind::Ourselves, _) => {
+            (FailureKind::Unreachable | FailureKind::Duplicate | FailureKind::Ourselves, _) => {
                 tracing::debug!(?way, reason, "connection attempt failed");
             }
         }
     }
 
-    fn tell_of_stranger(&mut self, addr: SocketAddr, reason: &str, now: Instant) {
-        if self.last.is_some_and(|last| now.saturating_duration_since(last) < QUIET) {
-            self.unsaid += 1;
+    fn log_unauthenticated(&mut self, addr: SocketAddr, reason: &str, now: Instant) {
+        if self.last.is_some_and(|last| now.saturating_duration_since(last) < WARNING_INTERVAL) {
+            self.suppressed += 1;
             return;
         }
         self.last = Some(now);
-        let unsaid = std::mem::take(&mut self.unsaid);
+        let unsaid = std::mem::take(&mut self.suppressed);
         tracing::warn!(%addr, reason, unsaid, "refused a client without our cluster key or protocol");
     }
 }
@@ -124,14 +124,15 @@ mod tests {
     }
 
     #[test]
-    fn strangers_are_told_about_once_in_a_while() {
-        let (mut told, now) = (Told::default(), crate::clock::now());
-        let (failure, way) = (Failure::new(FailureKind::Handshake, "no"), Way::Accepted("10.0.0.1:1".parse().unwrap()));
+    fn warnings_about_unauthenticated_clients_are_rate_limited() {
+        let (mut failures, now) = (FailureLog::default(), crate::clock::now());
+        let (failure, way) =
+            (Failure::new(FailureKind::Handshake, "no"), Direction::Accepted("10.0.0.1:1".parse().unwrap()));
         for _ in 0..5 {
-            told.tell(&failure, way, now);
+            failures.log(&failure, way, now);
         }
-        assert_eq!((told.last, told.unsaid), (Some(now), 4));
-        told.tell(&failure, way, now + QUIET);
-        assert_eq!((told.last, told.unsaid), (Some(now + QUIET), 0));
+        assert_eq!((failures.last, failures.suppressed), (Some(now), 4));
+        failures.log(&failure, way, now + WARNING_INTERVAL);
+        assert_eq!((failures.last, failures.suppressed), (Some(now + WARNING_INTERVAL), 0));
     }
 }

@@ -45,63 +45,63 @@ const BUDGET: u32 = 4 << 20;
 /// The overhead charged for each request in addition to its body.
 const BOOKKEEPING: u32 = 1024;
 /// How long a peer may take to send its request or to read the reply before their memory is freed.
-const PATIENCE: Duration = Duration::from_secs(30);
+const PEER_TIMEOUT: Duration = Duration::from_secs(30);
 /// Bodies up to this size are sent before room frames, which they barely delay. Larger ones are sent after room frames,
 /// which must not wait for bulk data.
 const URGENT: usize = 16 << 10;
 
 /// A request queued for the link's task.
 #[derive(Debug)]
-pub(crate) struct Ask {
+pub(crate) struct PendingRequest {
     body: Bytes,
     timeout: Duration,
-    answer: oneshot::Sender<Result<Bytes, RequestError>>,
+    reply: oneshot::Sender<Result<Bytes, RequestError>>,
     /// The request's share of the budget, released when the request ends.
     _share: OwnedSemaphorePermit,
 }
 
 /// Queues requests to one peer from any thread, within the budget.
 #[derive(Debug)]
-pub(crate) struct Asks {
+pub(crate) struct RequestQueue {
     budget: Arc<Semaphore>,
     /// Bounded indirectly: every queued request holds a share of the budget.
-    queue: mpsc::UnboundedSender<Ask>,
+    queue: mpsc::UnboundedSender<PendingRequest>,
 }
 
-/// Receives the reply to a request queued with [`Asks::ask`].
-pub(crate) type Answered = oneshot::Receiver<Result<Bytes, RequestError>>;
+/// Receives the reply to a request queued with [`RequestQueue::push`].
+pub(crate) type ReplyReceiver = oneshot::Receiver<Result<Bytes, RequestError>>;
 
-impl Asks {
+impl RequestQueue {
     /// Creates the queue and its receiving end.
-    pub(crate) fn new() -> (Asks, mpsc::UnboundedReceiver<Ask>) {
+    pub(crate) fn new() -> (RequestQueue, mpsc::UnboundedReceiver<PendingRequest>) {
         let (queue, waiting) = mpsc::unbounded_channel();
-        (Asks { budget: Arc::new(Semaphore::new(BUDGET as usize)), queue }, waiting)
+        (RequestQueue { budget: Arc::new(Semaphore::new(BUDGET as usize)), queue }, waiting)
     }
 
     /// Queues a request, unless it is too large, the budget is exhausted or the link has ended.
-    pub(crate) fn ask(&self, body: Bytes, timeout: Duration) -> Result<Answered, RequestError> {
+    pub(crate) fn push(&self, body: Bytes, timeout: Duration) -> Result<ReplyReceiver, RequestError> {
         let cost = match u32::try_from(body.len()) {
             Ok(len) if body.len() <= MAX_REQUEST => len + BOOKKEEPING,
             Ok(_) | Err(_) => return Err(RequestError::TooLarge),
         };
         let share = self.budget.clone().try_acquire_many_owned(cost).map_err(|_| RequestError::Full)?;
-        let (answer, answered) = oneshot::channel();
-        let ask = Ask { body, timeout, answer, _share: share };
-        self.queue.send(ask).map_err(|_| RequestError::NoLink)?;
-        Ok(answered)
+        let (reply, replied) = oneshot::channel();
+        let request = PendingRequest { body, timeout, reply, _share: share };
+        self.queue.send(request).map_err(|_| RequestError::NoLink)?;
+        Ok(replied)
     }
 }
 
 /// Sends a request and waits for the reply; stops early if the requester cancels.
-pub(crate) async fn ask(connection: Connection, ask: Ask) {
-    let Ask { body, timeout, mut answer, _share } = ask;
+pub(crate) async fn send(connection: Connection, request: PendingRequest) {
+    let PendingRequest { body, timeout, mut reply, _share } = request;
     let received = AtomicUsize::new(0);
     let exchange = async {
         match exchange(&connection, Kind::Request, &body, MAX_MESSAGE, &received).await {
-            Ok((Kind::Answer, body)) => Ok(body),
+            Ok((Kind::Reply, body)) => Ok(body),
             Ok(_) => Err(RequestError::Refused),
-            Err(Exchange::Lost) => Err(RequestError::LinkLost),
-            Err(Exchange::TooLarge) => Err(RequestError::Refused),
+            Err(ExchangeError::Lost) => Err(RequestError::LinkLost),
+            Err(ExchangeError::TooLarge) => Err(RequestError::Refused),
         }
     };
     let in_time = async {
@@ -117,10 +117,10 @@ pub(crate) async fn ask(connection: Connection, ask: Ask) {
     // Cancel safe: dropping the exchange drops its streams, which resets them.
     let result = tokio::select! {
         result = in_time => result,
-        () = answer.closed() => return,
+        () = reply.closed() => return,
     };
     // The requester may have just cancelled.
-    let _ = answer.send(result);
+    let _ = reply.send(result);
 }
 
 /// Sends the local roster and returns the peer's; `None` on a timeout, a lost link or a refusal.
@@ -128,12 +128,12 @@ pub(crate) async fn push_pull(connection: Connection, roster: Bytes, limit: Dura
     let received = AtomicUsize::new(0);
     let exchange = exchange(&connection, Kind::PushPull, &roster, MAX_ROSTER, &received);
     match timeout(limit, exchange).await {
-        Ok(Ok((Kind::Answer, body))) => Some(body),
+        Ok(Ok((Kind::Reply, body))) => Some(body),
         Ok(_) | Err(_) => None,
     }
 }
 
-enum Exchange {
+enum ExchangeError {
     Lost,
     TooLarge,
 }
@@ -145,11 +145,11 @@ async fn exchange(
     body: &Bytes,
     limit: usize,
     received: &AtomicUsize,
-) -> Result<(Kind, Bytes), Exchange> {
-    let (mut send, recv) = connection.open_bi().await.map_err(|_| Exchange::Lost)?;
-    rank(&send, kind, body.len());
-    send.write_chunk(frame(kind, body)).await.map_err(|_| Exchange::Lost)?;
-    send.finish().map_err(|_| Exchange::Lost)?;
+) -> Result<(Kind, Bytes), ExchangeError> {
+    let (mut send, recv) = connection.open_bi().await.map_err(|_| ExchangeError::Lost)?;
+    set_priority(&send, kind, body.len());
+    send.write_chunk(frame(kind, body)).await.map_err(|_| ExchangeError::Lost)?;
+    send.finish().map_err(|_| ExchangeError::Lost)?;
     read_message(recv, limit, received).await
 }
 
@@ -166,21 +166,21 @@ pub(crate) async fn receive(recv: &mut RecvStream, decoder: &mut Decoder) -> Opt
             }
         }
     };
-    timeout(PATIENCE, first).await.ok()?
+    timeout(PEER_TIMEOUT, first).await.ok()?
 }
 
 /// Replies to a peer's request; `None` refuses it. It is not an error if the peer has stopped reading.
-pub(crate) async fn respond(mut send: SendStream, answer: Option<Bytes>) {
-    let (kind, mut body) = match answer.filter(|body| body.len() <= MAX_MESSAGE) {
-        Some(body) => (Kind::Answer, body),
+pub(crate) async fn respond(mut send: SendStream, reply: Option<Bytes>) {
+    let (kind, mut body) = match reply.filter(|body| body.len() <= MAX_MESSAGE) {
+        Some(body) => (Kind::Reply, body),
         None => (Kind::Refused, Bytes::new()),
     };
-    rank(&send, kind, body.len());
+    set_priority(&send, kind, body.len());
     let mut header = BytesMut::with_capacity(HEADER);
     put_header(&mut header, kind, body.len());
     let mut chunk = header.freeze();
     while !chunk.is_empty() {
-        if !matches!(timeout(PATIENCE, send.write_chunk(chunk)).await, Ok(Ok(()))) {
+        if !matches!(timeout(PEER_TIMEOUT, send.write_chunk(chunk)).await, Ok(Ok(()))) {
             return;
         }
         chunk = body.split_to(body.len().min(PROGRESS_BYTES));
@@ -189,25 +189,29 @@ pub(crate) async fn respond(mut send: SendStream, answer: Option<Bytes>) {
 }
 
 /// Sets the stream's priority from the kind and size of its body.
-fn rank(send: &SendStream, kind: Kind, len: usize) {
+fn set_priority(send: &SendStream, kind: Kind, len: usize) {
     let urgent = len <= URGENT || kind == Kind::PushPull;
     // This fails only on a closed stream, which the next write reports.
-    let _ = send.set_priority(if urgent { priority::QUESTION } else { priority::BULK });
+    let _ = send.set_priority(if urgent { priority::REQUEST } else { priority::BULK });
 }
 
 /// Reads a stream that carries exactly one frame.
-async fn read_message(mut recv: RecvStream, limit: usize, received: &AtomicUsize) -> Result<(Kind, Bytes), Exchange> {
+async fn read_message(
+    mut recv: RecvStream,
+    limit: usize,
+    received: &AtomicUsize,
+) -> Result<(Kind, Bytes), ExchangeError> {
     let (mut decoder, mut total) = (Decoder::new(limit), 0);
-    while let Some(chunk) = recv.read_chunk(PROGRESS_BYTES, true).await.map_err(|_| Exchange::Lost)? {
+    while let Some(chunk) = recv.read_chunk(PROGRESS_BYTES, true).await.map_err(|_| ExchangeError::Lost)? {
         total += chunk.bytes.len();
         if total > HEADER + limit {
             let _ = recv.stop(VarInt::from_u32(0));
-            return Err(Exchange::TooLarge);
+            return Err(ExchangeError::TooLarge);
         }
         received.fetch_add(chunk.bytes.len(), Relaxed);
         decoder.buffer(0, 0).extend_from_slice(&chunk.bytes);
     }
-    decoder.poll_frame().ok().flatten().ok_or(Exchange::Lost)
+    decoder.poll_frame().ok().flatten().ok_or(ExchangeError::Lost)
 }
 
 #[cfg(test)]
@@ -215,22 +219,22 @@ mod tests {
     use super::*;
 
     #[test]
-    fn questions_are_refused_when_the_budget_is_spent_and_taken_when_one_is_over() {
-        let (asks, mut waiting) = Asks::new();
+    fn requests_are_refused_while_the_budget_is_exhausted() {
+        let (requests, mut waiting) = RequestQueue::new();
         let large = Bytes::from(vec![0; MAX_REQUEST]);
-        let taken: Vec<_> = std::iter::from_fn(|| asks.ask(large.clone(), Duration::ZERO).ok()).collect();
+        let taken: Vec<_> = std::iter::from_fn(|| requests.push(large.clone(), Duration::ZERO).ok()).collect();
         assert_eq!(taken.len(), 3);
-        assert_eq!(asks.ask(large.clone(), Duration::ZERO).unwrap_err(), RequestError::Full);
+        assert_eq!(requests.push(large.clone(), Duration::ZERO).unwrap_err(), RequestError::Full);
         drop(waiting.try_recv().unwrap());
-        assert!(asks.ask(large, Duration::ZERO).is_ok());
+        assert!(requests.push(large, Duration::ZERO).is_ok());
     }
 
     #[test]
-    fn a_question_beyond_the_limit_or_to_an_ended_link_is_refused() {
-        let (asks, waiting) = Asks::new();
+    fn a_request_that_is_too_large_or_has_no_link_is_refused() {
+        let (requests, waiting) = RequestQueue::new();
         let larger = Bytes::from(vec![0; MAX_REQUEST + 1]);
-        assert_eq!(asks.ask(larger, Duration::ZERO).unwrap_err(), RequestError::TooLarge);
+        assert_eq!(requests.push(larger, Duration::ZERO).unwrap_err(), RequestError::TooLarge);
         drop(waiting);
-        assert_eq!(asks.ask(Bytes::new(), Duration::ZERO).unwrap_err(), RequestError::NoLink);
+        assert_eq!(requests.push(Bytes::new(), Duration::ZERO).unwrap_err(), RequestError::NoLink);
     }
 }

@@ -148,7 +148,7 @@ mod tests {
     }
 
     #[test]
-    fn small_clusters_leave_places_empty() {
+    fn small_clusters_leave_roles_unassigned() {
         assert_eq!(Table::build(&[]).triple(7), [None; 3]);
         assert_eq!(Table::build(&nodes([5])).triple(7), [Some(NodeId(5)), None, None]);
         let two = Table::build(&nodes([5, 9])).triple(7);
@@ -170,7 +170,7 @@ mod tests {
     }
 
     #[test]
-    fn a_newcomer_takes_its_share_and_nothing_else_moves() {
+    fn a_new_node_takes_its_share_and_nothing_else_moves() {
         for count in [3_u16, 10, 100] {
             let before = Table::build(&nodes(0..count));
             let after = Table::build(&nodes(0..=count));
@@ -186,7 +186,7 @@ mod tests {
     #[ignore = "run by cargo xtask sim members --figures"]
     fn figures() {
         // CPU time of this thread in milliseconds, which excludes other load on the machine.
-        let processor = || {
+        let cpu_ms = || {
             let stat = std::fs::read_to_string("/proc/thread-self/schedstat").unwrap();
             stat.split_whitespace().next().unwrap().parse::<f64>().unwrap() / 1e6
         };
@@ -195,9 +195,9 @@ mod tests {
         for count in [3_u16, 30, 100, 300, 1000] {
             let mut took: Vec<_> = (0..9)
                 .map(|_| {
-                    let begin = processor();
+                    let begin = cpu_ms();
                     std::hint::black_box(Table::build(&nodes(0..count)));
-                    processor() - begin
+                    cpu_ms() - begin
                 })
                 .collect();
             took.sort_unstable_by(f64::total_cmp);
@@ -217,20 +217,20 @@ mod tests {
         #![proptest_config(ProptestConfig::with_cases(48))]
 
         #[test]
-        fn a_lost_owner_is_followed_by_its_replica(set in prop::collection::btree_set(0_u16..200, 2..20), pick in 0_usize..20) {
+        fn a_lost_owner_is_succeeded_by_its_replica(set in prop::collection::btree_set(0_u16..200, 2..20), pick in 0_usize..20) {
             let all = nodes(set);
             let lost = all[pick % all.len()];
             let before = Table::build(&all);
             let after = Table::build(&all.iter().copied().filter(|node| *node != lost).collect::<Vec<_>>());
             for slot in 0..SLOTS {
                 let [owner, replica, _] = before.triple(slot);
-                let heir = if owner == Some(lost) { replica } else { owner };
-                prop_assert_eq!(after.owner(slot), heir);
+                let successor = if owner == Some(lost) { replica } else { owner };
+                prop_assert_eq!(after.owner(slot), successor);
             }
         }
 
         #[test]
-        fn the_three_of_a_slot_are_distinct(set in prop::collection::btree_set(0_u16..200, 3..20)) {
+        fn the_nodes_of_a_replica_set_are_distinct(set in prop::collection::btree_set(0_u16..200, 3..20)) {
             let table = Table::build(&nodes(set));
             for slot in 0..SLOTS {
                 let [owner, replica, witness] = table.triple(slot);

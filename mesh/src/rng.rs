@@ -75,7 +75,7 @@ mod tests {
     }
 
     #[test]
-    fn between_stays_between() {
+    fn between_stays_within_its_bounds() {
         let mut rng = SplitMix::new(1);
         let (least, most) = (Duration::from_millis(50), Duration::from_millis(60));
         assert!((0..1000).map(|_| rng.between(least, most)).all(|value| value >= least && value <= most));

@@ -61,14 +61,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_key_splits_into_what_it_was_made_of() {
+    fn a_key_splits_into_its_namespace_and_room() {
         let key = RoomKey::new("/admin", "lobby");
         assert_eq!((key.namespace(), key.room()), ("/admin", "lobby"));
         assert_eq!(RoomKey::from_bytes(key.as_bytes().clone()), Some(key));
     }
 
     #[test]
-    fn bytes_without_a_separator_are_no_key() {
+    fn bytes_without_a_separator_are_rejected() {
         assert_eq!(RoomKey::from_bytes(bytes::Bytes::from_static(b"lobby")), None);
         assert_eq!(RoomKey::from_bytes(bytes::Bytes::from_static(b"\xff\0x")), None);
     }

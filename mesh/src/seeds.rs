@@ -33,7 +33,7 @@ pub(crate) struct Seeds {
     /// Addresses being dialled.
     dialling: BTreeSet<SocketAddr>,
     /// Addresses known to belong to this node.
-    ourselves: BTreeSet<SocketAddr>,
+    own_addresses: BTreeSet<SocketAddr>,
     /// The result of the last resolution.
     resolved: Vec<SocketAddr>,
 }
@@ -43,7 +43,7 @@ impl Seeds {
     pub(crate) fn new(
         names: Vec<String>,
         timings: &Timings,
-        ourselves: [SocketAddr; 2],
+        own_addresses: [SocketAddr; 2],
         seed: u64,
         now: Instant,
     ) -> Seeds {
@@ -55,7 +55,7 @@ impl Seeds {
             rng: SplitMix::new(seed),
             resolving: false,
             dialling: BTreeSet::new(),
-            ourselves: ourselves.into(),
+            own_addresses: own_addresses.into(),
             resolved: Vec::new(),
         }
     }
@@ -86,7 +86,7 @@ impl Seeds {
         self.resolving = false;
         self.resolved.clone_from(&found);
         let fresh =
-            |addr: &SocketAddr| !self.ourselves.contains(addr) && !self.dialling.contains(addr) && !linked(*addr);
+            |addr: &SocketAddr| !self.own_addresses.contains(addr) && !self.dialling.contains(addr) && !linked(*addr);
         let dial: Vec<_> = found.into_iter().filter(fresh).collect();
         self.dialling.extend(&dial);
         dial
@@ -94,7 +94,7 @@ impl Seeds {
 
     /// The number of other nodes that the seeds name.
     pub(crate) fn others(&self) -> usize {
-        self.resolved.iter().filter(|addr| !self.ourselves.contains(addr)).count()
+        self.resolved.iter().filter(|addr| !self.own_addresses.contains(addr)).count()
     }
 
     /// Records that a dial of `addr` has ended, whether or not it is a seed.
@@ -103,8 +103,8 @@ impl Seeds {
     }
 
     /// Records that `addr` belongs to this node.
-    pub(crate) fn handle_ourselves(&mut self, addr: SocketAddr) {
-        self.ourselves.insert(addr);
+    pub(crate) fn handle_own_address(&mut self, addr: SocketAddr) {
+        self.own_addresses.insert(addr);
     }
 
     /// Schedules an early retry after the node lost its last link.
@@ -162,7 +162,7 @@ mod tests {
     }
 
     #[test]
-    fn a_slow_resolution_is_not_begun_twice() {
+    fn a_slow_resolution_is_not_started_twice() {
         let now = crate::clock::now();
         let mut seeds = seeds(now);
         assert!(seeds.handle_timeout(true, now).is_some());
@@ -172,19 +172,19 @@ mod tests {
     }
 
     #[test]
-    fn ourselves_the_linked_and_the_dialled_are_not_dialled() {
+    fn own_linked_and_pending_addresses_are_not_dialled() {
         let mut seeds = seeds(crate::clock::now());
         let found = || (1..5).map(addr).collect::<Vec<_>>();
         assert_eq!(seeds.handle_resolved(found(), |linked| linked == addr(2)), [addr(3), addr(4)]);
         assert_eq!(seeds.handle_resolved(found(), |_| false), [addr(2)]);
         seeds.handle_dialled(addr(3));
         seeds.handle_dialled(addr(4));
-        seeds.handle_ourselves(addr(4));
+        seeds.handle_own_address(addr(4));
         assert_eq!(seeds.handle_resolved(found(), |_| false), [addr(3)]);
     }
 
     #[tokio::test]
-    async fn addresses_and_localhost_need_no_resolver_and_nonsense_is_skipped() {
+    async fn ip_addresses_and_localhost_need_no_resolver_and_invalid_seeds_are_skipped() {
         let seeds = ["10.0.0.1:7", "[::1]:8", "localhost:9", "nonsense", "a:b:9", ":9", "x:99999"];
         let found = resolve(seeds.map(str::to_owned).to_vec()).await;
         let expected = ["10.0.0.1:7", "127.0.0.1:9", "[::1]:8", "[::1]:9"];

@@ -107,7 +107,7 @@ pub(crate) fn crypto(keys: &ClusterKeys, node: NodeId) -> Result<Crypto, String>
         .with_protocol_versions(&[&TLS13])
         .map_err(|error| defect(&error))?
         .dangerous()
-        .with_custom_certificate_verifier(Arc::new(Telling { verifier, names }))
+        .with_custom_certificate_verifier(Arc::new(HintingVerifier { verifier, names }))
         .with_client_cert_resolver(leaves);
     client.alpn_protocols = vec![ALPN.to_vec()];
     client.enable_early_data = false;
@@ -152,12 +152,12 @@ impl ResolvesClientCert for Leaves {
 /// Standard server verification that also advertises the accepted authorities, so the server can pick a matching
 /// certificate.
 #[derive(Debug)]
-struct Telling {
+struct HintingVerifier {
     verifier: Arc<WebPkiServerVerifier>,
     names: Vec<DistinguishedName>,
 }
 
-impl ServerCertVerifier for Telling {
+impl ServerCertVerifier for HintingVerifier {
     fn verify_server_cert(
         &self,
         leaf: &CertificateDer<'_>,
@@ -220,7 +220,7 @@ fn certificates(key: &ClusterKey, node: NodeId) -> Result<Certificates, rcgen::E
     let pkcs8 = [&PKCS8_ED25519[..], &key.derive("mesh authority")].concat();
     let authority_key = KeyPair::from_pkcs8_der_and_sign_algo(&PrivatePkcs8KeyDer::from(pkcs8), &PKCS_ED25519)?;
     let mut authority = CertificateParams::default();
-    authority.distinguished_name = called(&format!("starling mesh authority {}", key.name()));
+    authority.distinguished_name = common_name(&format!("starling mesh authority {}", key.name()));
     authority.serial_number = Some(SerialNumber::from(1));
     authority.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
     authority.key_usages = vec![KeyUsagePurpose::KeyCertSign];
@@ -228,7 +228,7 @@ fn certificates(key: &ClusterKey, node: NodeId) -> Result<Certificates, rcgen::E
 
     let leaf_key = KeyPair::generate_for(&PKCS_ED25519)?;
     let mut leaf = CertificateParams::new(vec![name_of(node), ANY_NODE.to_owned()])?;
-    leaf.distinguished_name = called(&name_of(node));
+    leaf.distinguished_name = common_name(&name_of(node));
     leaf.use_authority_key_identifier_extension = true;
     leaf.key_usages = vec![KeyUsagePurpose::DigitalSignature];
     leaf.extended_key_usages = vec![ExtendedKeyUsagePurpose::ServerAuth, ExtendedKeyUsagePurpose::ClientAuth];
@@ -238,7 +238,7 @@ fn certificates(key: &ClusterKey, node: NodeId) -> Result<Certificates, rcgen::E
     Ok((authority_certificate.der().clone(), vec![leaf.der().clone()], leaf_key))
 }
 
-fn called(name: &str) -> rcgen::DistinguishedName {
+fn common_name(name: &str) -> rcgen::DistinguishedName {
     let mut distinguished = rcgen::DistinguishedName::new();
     distinguished.push(DnType::CommonName, name);
     distinguished

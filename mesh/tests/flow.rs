@@ -18,7 +18,7 @@ use std::{
 use bytes::Bytes;
 use common::{
     Node, config, formed,
-    proxy::{Line, Proxy},
+    proxy::{Faults, Proxy},
     two, wait,
 };
 use mesh::{LANE_HARD_BYTES, LANES, LaneInfo, NodeId, SendError};
@@ -43,7 +43,7 @@ fn fill(node: &Node, number: u8, frame: &Bytes) -> usize {
 }
 
 #[test]
-fn a_lane_that_is_not_taken_is_bounded_and_the_other_lanes_and_questions_go_on() {
+fn a_stalled_lane_is_bounded_and_blocks_neither_other_lanes_nor_requests() {
     const FRAMES: usize = 20_000;
     let [first, second] = two();
     second.recorder.held.store(1, SeqCst);
@@ -68,9 +68,9 @@ fn a_lane_that_is_not_taken_is_bounded_and_the_other_lanes_and_questions_go_on()
         }
         let mut slowest = Duration::ZERO;
         for _ in 0..50 {
-            let asked = Instant::now();
-            assert_eq!(first.ask(1, &b"echo"[..], Duration::from_secs(5)), Ok(Bytes::from_static(b"echo")));
-            slowest = slowest.max(asked.elapsed());
+            let started = Instant::now();
+            assert_eq!(first.request(1, &b"echo"[..], Duration::from_secs(5)), Ok(Bytes::from_static(b"echo")));
+            slowest = slowest.max(started.elapsed());
         }
         eprintln!("slowest of 50 requests beside a held lane and three busy ones: {slowest:?}");
         assert!(slowest < Duration::from_secs(2), "{slowest:?}");
@@ -94,7 +94,7 @@ fn saturated(work: impl FnOnce(&Node, &Node)) {
     let nodes = [first, second];
     wait("two nodes to form a cluster", Duration::from_secs(5), || formed(&nodes));
     for proxy in &proxies {
-        proxy.set(Line { rate: 500_000, delay: Duration::from_millis(2), ..Line::default() });
+        proxy.set(Faults { rate: 500_000, delay: Duration::from_millis(2), ..Faults::default() });
     }
     let [first, second] = &nodes;
     let done = AtomicBool::new(false);
@@ -122,16 +122,16 @@ fn saturated(work: impl FnOnce(&Node, &Node)) {
 }
 
 #[test]
-fn questions_and_gossip_pass_full_lanes_on_a_narrow_line() {
+fn requests_and_gossip_overtake_full_lanes_on_a_slow_link() {
     saturated(|first, second| {
         let views = |node: &Node| node.recorder.seen.lock().unwrap().views.clone();
         let before = [views(first).len(), views(second).len()];
         let mut took: Vec<Duration> = (0..40)
             .map(|n| {
-                let asked = Instant::now();
+                let started = Instant::now();
                 let (from, to) = if n % 2 == 0 { (first, 1) } else { (second, 0) };
-                assert_eq!(from.ask(to, &b"echo"[..], Duration::from_secs(5)), Ok(Bytes::from_static(b"echo")));
-                took_little(asked)
+                assert_eq!(from.request(to, &b"echo"[..], Duration::from_secs(5)), Ok(Bytes::from_static(b"echo")));
+                assert_fast(started)
             })
             .collect();
         took.sort_unstable();
@@ -148,14 +148,14 @@ fn questions_and_gossip_pass_full_lanes_on_a_narrow_line() {
     });
 }
 
-fn took_little(asked: Instant) -> Duration {
-    let took = asked.elapsed();
+fn assert_fast(started: Instant) -> Duration {
+    let took = started.elapsed();
     assert!(took < Duration::from_secs(2), "a request took {took:?}");
     took
 }
 
 #[test]
-fn lanes_share_a_narrow_line_evenly() {
+fn lanes_share_a_slow_link_evenly() {
     saturated(|_, second| {
         let arrived = || (0..LANES).map(|number| second.received(0, number)).collect::<Vec<_>>();
         let start = Instant::now();
@@ -170,7 +170,7 @@ fn lanes_share_a_narrow_line_evenly() {
 }
 
 #[test]
-fn frames_and_answers_beyond_the_frame_size_arrive_whole_and_in_order() {
+fn large_frames_and_replies_arrive_intact_and_in_order() {
     let [first, second] = two();
     let huge: Bytes = (0..=250).cycle().take(5 * mesh::MAX_FRAME + 1).collect();
     let frames = [Bytes::from_static(b"before"), huge.clone(), Bytes::from_static(b"between"), huge];
@@ -182,6 +182,6 @@ fn frames_and_answers_beyond_the_frame_size_arrive_whole_and_in_order() {
     assert_eq!(second.mesh.received_bytes(NodeId(0), 0), frames.iter().map(|frame| frame.len() as u64).sum::<u64>());
 
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
-    let answer = runtime.block_on(first.mesh.request(NodeId(1), Bytes::from_static(b"huge"), Duration::from_secs(10)));
-    assert_eq!(answer.map(|answer| answer.len()), Ok(3 * mesh::MAX_ANSWER));
+    let reply = runtime.block_on(first.mesh.request(NodeId(1), Bytes::from_static(b"huge"), Duration::from_secs(10)));
+    assert_eq!(reply.map(|reply| reply.len()), Ok(3 * mesh::MAX_ANSWER));
 }

@@ -20,7 +20,7 @@ use std::{
 use bytes::Bytes;
 use common::{
     Node, config,
-    evil::{APPLICATION, Evil, GOSSIP, HELLO, LANE, PUSH_PULL, REQUEST, frame, hello, raw},
+    evil::{APPLICATION, GOSSIP, HELLO, LANE, PUSH_PULL, REQUEST, RawPeer, frame, hello, raw},
     formed, key,
     proxy::Proxy,
     two, wait,
@@ -163,13 +163,13 @@ fn a_flood_of_garbage_and_of_replayed_datagrams_costs_little_and_changes_nothing
 
 /// The initial datagrams of real handshakes that are never completed.
 fn first_datagrams(count: usize) -> Vec<Vec<u8>> {
-    let evil = Evil::new(&key(), 9);
+    let peer = RawPeer::new(&key(), 9);
     let hole = UdpSocket::bind("127.0.0.1:0").unwrap();
     hole.set_read_timeout(Some(Duration::from_secs(5))).unwrap();
     let mut buffer = [0; 2_000];
     (0..count)
         .map(|_| {
-            let connecting = evil.dial(hole.local_addr().unwrap());
+            let connecting = peer.dial(hole.local_addr().unwrap());
             let (len, _) = hole.recv_from(&mut buffer).unwrap();
             drop(connecting);
             buffer[..len].to_vec()
@@ -178,7 +178,7 @@ fn first_datagrams(count: usize) -> Vec<Vec<u8>> {
 }
 
 #[test]
-fn a_flood_of_handshakes_that_nobody_finishes_keeps_no_newcomer_out() {
+fn a_flood_of_unfinished_handshakes_does_not_block_a_new_node() {
     let nodes = two();
     let datagrams = first_datagrams(600);
     let ((sent, cpu), slowest) = beside_canary(&nodes, || {
@@ -200,19 +200,19 @@ fn a_flood_of_handshakes_that_nobody_finishes_keeps_no_newcomer_out() {
 }
 
 #[test]
-fn strangers_and_misfits_are_refused_each_with_a_reason_they_can_read() {
+fn unauthenticated_and_incompatible_peers_are_refused_with_a_reason() {
     let nodes = two();
     let addr = nodes[0].addr;
     beside_canary(&nodes, || {
         let other = ClusterKey::from_bytes(b"another cluster key, also long enough....").unwrap();
-        let stranger = Evil::new(&other, 9);
+        let stranger = RawPeer::new(&other, 9);
         // A TLS 1.3 client completes its handshake before the server has verified its certificate.
         let connection = stranger.connect(addr);
         let error = stranger.run(connection.closed());
         assert!(error.to_string().contains("UnknownIssuer") || error.to_string().contains("unknown"), "{error}");
         wait("the refusal to be counted", Duration::from_secs(2), || refused(&nodes[0], RefusalReason::Key) == 1);
 
-        let evil = Evil::new(&key(), 9);
+        let peer = RawPeer::new(&key(), 9);
         let cases = [
             (frame(HELLO, &hello(9, 10, 4096, 9, 1)), RefusalReason::Version, "speaks protocols 9 to 10, we 1 to 1"),
             (frame(HELLO, &hello(1, 1, 1024, 9, 1)), RefusalReason::Version, "has 1024 slots and 4 lanes"),
@@ -223,21 +223,21 @@ fn strangers_and_misfits_are_refused_each_with_a_reason_they_can_read() {
             (frame(APPLICATION, b"too early"), RefusalReason::Malformed, "Application where Hello was due"),
             (b"GET / HTTP/1.1\r\n\r\n".to_vec(), RefusalReason::Malformed, "frame of"),
         ];
-        for (said, reason, words) in cases {
-            let (before, connection) = (refused(&nodes[0], reason), evil.connect(addr));
-            let _stream = evil.say(&connection, &said);
-            let (_, told) = evil.closed(&connection);
-            assert!(told.contains(words), "{told}");
+        for (input, reason, expected) in cases {
+            let (before, connection) = (refused(&nodes[0], reason), peer.connect(addr));
+            let _stream = peer.send(&connection, &input);
+            let (_, close_reason) = peer.closed(&connection);
+            assert!(close_reason.contains(expected), "{close_reason}");
             wait("the refusal to be counted", Duration::from_secs(2), || refused(&nodes[0], reason) == before + 1);
         }
-        let silent = evil.connect(addr);
-        assert_eq!(evil.closed(&silent).1, "greeting took too long");
+        let silent = peer.connect(addr);
+        assert_eq!(peer.closed(&silent).1, "greeting took too long");
         wait("the refusal to be counted", Duration::from_secs(2), || refused(&nodes[0], RefusalReason::Timeout) == 1);
     });
 }
 
 #[test]
-fn a_member_that_sends_what_is_no_frame_loses_its_link_and_nothing_else_happens() {
+fn a_member_that_sends_invalid_frames_loses_only_its_link() {
     let nodes = two();
     let lane = |rest: &[u8]| [&frame(LANE, &[0])[..], rest].concat();
     let streams = [
@@ -252,13 +252,13 @@ fn a_member_that_sends_what_is_no_frame_loses_its_link_and_nothing_else_happens(
         ("gossip larger than a packet", frame(GOSSIP, &[0; 2_000])),
     ];
     beside_canary(&nodes, || {
-        let evil = Evil::new(&key(), 9);
-        for (generation, (what, said)) in (1..).zip(streams) {
+        let peer = RawPeer::new(&key(), 9);
+        for (generation, (what, input)) in (1..).zip(streams) {
             let before = refused(&nodes[0], RefusalReason::Malformed);
-            let (connection, _control) = evil.greet(nodes[0].addr, 9, generation);
+            let (connection, _control) = peer.handshake(nodes[0].addr, 9, generation);
             wait("the peer's link", Duration::from_secs(2), || nodes[0].linked(9, generation));
-            let _stream = evil.say(&connection, &said);
-            assert_eq!(evil.closed(&connection).0, MALFORMED, "{what}");
+            let _stream = peer.send(&connection, &input);
+            assert_eq!(peer.closed(&connection).0, MALFORMED, "{what}");
             wait("the link to end", Duration::from_secs(2), || !nodes[0].linked(9, generation));
             assert_eq!(refused(&nodes[0], RefusalReason::Malformed), before + 1, "{what}");
         }
@@ -267,32 +267,32 @@ fn a_member_that_sends_what_is_no_frame_loses_its_link_and_nothing_else_happens(
 }
 
 #[test]
-fn what_a_member_may_send_and_nobody_understands_is_counted_and_its_link_stays() {
+fn skippable_and_undecodable_messages_are_counted_and_keep_the_link() {
     let nodes = two();
     beside_canary(&nodes, || {
-        let evil = Evil::new(&key(), 9);
-        let (connection, mut control) = evil.greet(nodes[0].addr, 9, 1);
+        let peer = RawPeer::new(&key(), 9);
+        let (connection, mut control) = peer.handshake(nodes[0].addr, 9, 1);
         wait("the peer's link", Duration::from_secs(2), || nodes[0].linked(9, 1));
         // Skippable kinds and versions from a newer release: on the control stream, in a lane, and as a new stream.
         let later = |body: &[u8]| raw(u32::try_from(body.len()).unwrap(), 0x7f, 1, 1, body);
-        evil.run(async { control.write_all(&later(b"news")).await.unwrap() });
+        peer.run(async { control.write_all(&later(b"news")).await.unwrap() });
         let newer = raw(3, APPLICATION, 2, 1, b"abc");
         let lane = [&frame(LANE, &[0])[..], &later(b""), &frame(APPLICATION, b"known"), &newer].concat();
-        let _lane = evil.say(&connection, &lane);
-        let _stream = evil.say(&connection, &later(b"a stream of a later kind"));
+        let _lane = peer.send(&connection, &lane);
+        let _stream = peer.send(&connection, &later(b"a stream of a later kind"));
         wait("four skipped frames", Duration::from_secs(2), || nodes[0].mesh.stats().frames_skipped == 4);
         wait("the known frame", Duration::from_secs(2), || nodes[0].received(9, 0) == 1);
 
         for packet in [&b"no gossip"[..], &noise(1, 1_100)] {
             connection.send_datagram(Bytes::copy_from_slice(packet)).unwrap();
-            let mut stream = evil.say(&connection, &frame(GOSSIP, packet));
+            let mut stream = peer.send(&connection, &frame(GOSSIP, packet));
             let _ = stream.finish();
         }
         wait("four malformed gossip packets", Duration::from_secs(2), || {
             refused(&nodes[0], RefusalReason::Gossip) == 4
         });
-        let ask = |bytes: Vec<u8>| {
-            evil.run(async {
+        let request = |bytes: Vec<u8>| {
+            peer.run(async {
                 let (mut send, mut recv) = connection.open_bi().await.unwrap();
                 let _ = send.write_all(&bytes).await;
                 let _ = send.finish();
@@ -300,17 +300,17 @@ fn what_a_member_may_send_and_nobody_understands_is_counted_and_its_link_stays()
             })
         };
         const REFUSED: u8 = 7;
-        for question in [
+        for message in [
             frame(HELLO, b""),
             later(b"a question of a later kind"),
             raw(u32::MAX, REQUEST, 1, 0, b""),
             frame(REQUEST, b"x")[..8].to_vec(),
             vec![0; mesh::MAX_REQUEST + 100],
         ] {
-            assert_eq!(ask(question), frame(REFUSED, b""));
+            assert_eq!(request(message), frame(REFUSED, b""));
         }
         assert_eq!(refused(&nodes[0], RefusalReason::Question), 5);
-        assert_eq!(ask(frame(PUSH_PULL, b"\xff\xff no roster")), frame(REFUSED, b""));
+        assert_eq!(request(frame(PUSH_PULL, b"\xff\xff no roster")), frame(REFUSED, b""));
         assert_eq!(refused(&nodes[0], RefusalReason::Gossip), 5);
         assert!(connection.close_reason().is_none() && nodes[0].linked(9, 1));
         connection.close(0_u32.into(), b"");
@@ -321,13 +321,13 @@ fn what_a_member_may_send_and_nobody_understands_is_counted_and_its_link_stays()
 fn a_member_that_opens_all_streams_it_may_and_reads_none_holds_a_bounded_amount() {
     let nodes = two();
     beside_canary(&nodes, || {
-        let evil = Evil::new(&key(), 9);
-        let (connection, _control) = evil.greet(nodes[0].addr, 9, 1);
+        let peer = RawPeer::new(&key(), 9);
+        let (connection, _control) = peer.handshake(nodes[0].addr, 9, 1);
         wait("the peer's link", Duration::from_secs(2), || nodes[0].linked(9, 1));
-        let held = evil.run(async {
+        let held = peer.run(async {
             let mut held = Vec::new();
-            let patience = Duration::from_millis(500);
-            while let Ok(Ok(mut stream)) = tokio::time::timeout(patience, connection.open_uni()).await {
+            let timeout = Duration::from_millis(500);
+            while let Ok(Ok(mut stream)) = tokio::time::timeout(timeout, connection.open_uni()).await {
                 stream.write_all(&raw(1_000, GOSSIP, 1, 0, b"and no more")).await.unwrap();
                 held.push(stream);
             }

@@ -16,7 +16,7 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 use common::{
     Node, config, formed,
-    proxy::{Line, Proxy},
+    proxy::{Faults, Proxy},
     wait,
 };
 use mesh::{LANES, NodeId, SendError};
@@ -65,20 +65,27 @@ fn traffic(nodes: &[Node; 3], frames: u32, pace: Duration) {
 }
 
 #[test]
-fn frames_arrive_once_and_in_order_over_lines_that_lose_repeat_and_overtake() {
+fn frames_arrive_once_and_in_order_despite_loss_duplication_and_reordering() {
     const FRAMES: u32 = 400;
     let (nodes, proxies) = three();
     let links = nodes.each_ref().map(Node::links);
     let late = Duration::from_millis(15);
-    for (what, line) in [
+    for (what, faults) in [
         (
             "1 % repeated, 1 % overtaken",
-            Line { repeated: 10, overtaken: 10, late, delay: late, jitter: late, ..Line::default() },
+            Faults {
+                duplicated: 10,
+                reordered: 10,
+                reorder_delay: late,
+                delay: late,
+                jitter: late,
+                ..Faults::default()
+            },
         ),
-        ("5 % lost", Line { lost: 50, delay: Duration::from_millis(2), ..Line::default() }),
-        ("20 % lost", Line { lost: 200, delay: Duration::from_millis(2), ..Line::default() }),
+        ("5 % lost", Faults { lost: 50, delay: Duration::from_millis(2), ..Faults::default() }),
+        ("20 % lost", Faults { lost: 200, delay: Duration::from_millis(2), ..Faults::default() }),
     ] {
-        proxies.iter().for_each(|proxy| proxy.set(line));
+        proxies.iter().for_each(|proxy| proxy.set(faults));
         let before: Vec<_> = pairs().map(|(from, to)| nodes[usize::from(to)].received(from, 0)).collect();
         let start = Instant::now();
         traffic(&nodes, FRAMES, Duration::from_millis(1));
@@ -102,25 +109,25 @@ fn frames_arrive_once_and_in_order_over_lines_that_lose_repeat_and_overtake() {
             }
         }
     }
-    proxies.iter().for_each(|proxy| proxy.set(Line::default()));
+    proxies.iter().for_each(|proxy| proxy.set(Faults::default()));
     // The proxy that a link uses depends on which side dialled, so sum over all of them.
-    let spoiled: u64 = proxies.iter().map(|proxy| proxy.counts().1).sum();
-    assert!(spoiled > 100, "{spoiled} datagrams were lost, duplicated or reordered");
+    let impaired: u64 = proxies.iter().map(|proxy| proxy.counts().1).sum();
+    assert!(impaired > 100, "{impaired} datagrams were lost, duplicated or reordered");
     assert_eq!(nodes.each_ref().map(Node::links), links, "no link broke");
 }
 
 #[test]
-fn what_a_broken_link_takes_with_it_is_the_end_of_what_was_sent_before_it() {
+fn a_broken_link_loses_only_a_suffix_of_its_frames() {
     let (nodes, proxies) = three();
     // The partition lasts longer than a link's idle timeout.
     std::thread::scope(|scope| {
         let sending = scope.spawn(|| traffic(&nodes, 2_500, Duration::from_millis(4)));
         wait("frames", Duration::from_secs(5), || nodes[1].received(0, 0) > 50);
-        proxies.iter().for_each(|proxy| proxy.set(Line { cut: true, ..Line::default() }));
+        proxies.iter().for_each(|proxy| proxy.set(Faults { partitioned: true, ..Faults::default() }));
         wait("every link to break", Duration::from_secs(12), || {
             nodes.iter().all(|node| node.mesh.links().iter().all(|link| link.state == mesh::LinkState::Missing))
         });
-        proxies.iter().for_each(|proxy| proxy.set(Line::default()));
+        proxies.iter().for_each(|proxy| proxy.set(Faults::default()));
         let took = wait("all links again", Duration::from_secs(20), || formed(&nodes));
         eprintln!("all links restored {took:?} after the partition ended");
         sending.join().unwrap();

@@ -18,7 +18,7 @@ use std::{
 use bytes::Bytes;
 use common::{
     Node,
-    evil::{Evil, LANE, PIECE, PIPE, TOOK, frame, raw},
+    evil::{LANE, PIECE, PIPE, PIPE_ACK, RawPeer, frame, raw},
     key, two, wait,
 };
 use mesh::{MAX_HEAD, NodeId, Pipe, PipeError, PipeUse, RefusalReason};
@@ -61,7 +61,7 @@ async fn all(pipe: &Pipe) -> Result<Vec<u8>, PipeError> {
 }
 
 #[test]
-fn what_goes_in_comes_out_whole_both_ways_at_once_however_large() {
+fn large_transfers_arrive_intact_in_both_directions_at_once() {
     let nodes = two();
     for what in [PipeUse::Brief, PipeUse::Lasting] {
         let [near, far] = pipe(&nodes, what);
@@ -87,7 +87,7 @@ fn what_goes_in_comes_out_whole_both_ways_at_once_however_large() {
 }
 
 #[test]
-fn a_pipe_that_is_dropped_is_never_taken_for_one_that_ended() {
+fn a_dropped_pipe_is_never_mistaken_for_a_finished_one() {
     let nodes = two();
     let [near, far] = pipe(&nodes, PipeUse::Brief);
     block(near.send(Bytes::from_static(b"half"))).unwrap();
@@ -104,12 +104,12 @@ fn a_pipe_that_is_dropped_is_never_taken_for_one_that_ended() {
     // In the other direction, the sender gets an error when the receiver drops the pipe.
     let [near, far] = pipe(&nodes, PipeUse::Brief);
     drop(far);
-    let heard = block(async { tokio::try_join!(near.send(vec![0; 4 * WINDOW].into()), near.recv()) });
-    assert_eq!(heard, Err(PipeError::Lost));
+    let result = block(async { tokio::try_join!(near.send(vec![0; 4 * WINDOW].into()), near.recv()) });
+    assert_eq!(result, Err(PipeError::Lost));
 }
 
 #[test]
-fn where_there_is_no_way_or_no_room_the_opener_is_told_at_once() {
+fn opening_fails_immediately_without_a_link_or_capacity() {
     let nodes = two();
     let open = |to, head: usize| block(nodes[0].mesh.open_pipe(NodeId(to), PipeUse::Brief, vec![0; head].into()));
     assert_eq!(open(7, 0).unwrap_err(), PipeError::NoLink);
@@ -126,13 +126,13 @@ fn where_there_is_no_way_or_no_room_the_opener_is_told_at_once() {
         }
     });
     assert_eq!((refusal, held.len()), (PipeError::Full, 1_024));
-    assert!(nodes[0].ask(1, "echo", Duration::from_secs(1)).is_ok(), "a request still gets a stream");
+    assert!(nodes[0].request(1, "echo", Duration::from_secs(1)).is_ok(), "a request still gets a stream");
     held.pop();
     assert!(block(open()).is_ok());
 }
 
 #[test]
-fn pipes_that_nobody_reads_stop_at_their_budget_and_rooms_do_not_notice() {
+fn unread_pipes_stop_at_their_budget_and_do_not_block_lanes() {
     const PIPES: usize = 200;
     let nodes = two();
     let before = nodes[0].mesh.stats().pipe_bytes_sent;
@@ -168,7 +168,7 @@ fn pipes_that_nobody_reads_stop_at_their_budget_and_rooms_do_not_notice() {
     }
     wait("16 MB of a room", Duration::from_secs(10), || nodes[1].received(0, 2) == 1_000);
     eprintln!("{last} bytes were stalled in pipes, 16 MB of a room took {:?}", start.elapsed());
-    assert!(nodes[0].ask(1, "echo", Duration::from_secs(1)).is_ok());
+    assert!(nodes[0].request(1, "echo", Duration::from_secs(1)).is_ok());
     // Dropped pipes release their budget.
     drop(runtime);
     nodes[1].recorder.seen.lock().unwrap().pipes.clear();
@@ -178,13 +178,13 @@ fn pipes_that_nobody_reads_stop_at_their_budget_and_rooms_do_not_notice() {
 }
 
 #[test]
-fn a_member_that_breaks_the_rules_of_a_pipe_loses_that_pipe_and_its_link_stays() {
+fn a_protocol_violation_closes_the_pipe_but_not_the_link() {
     let nodes = two();
-    let evil = Evil::new(&key(), 9);
-    let (connection, _control) = evil.greet(nodes[0].addr, 9, 1);
+    let peer = RawPeer::new(&key(), 9);
+    let (connection, _control) = peer.handshake(nodes[0].addr, 9, 1);
     wait("the peer's link", Duration::from_secs(2), || nodes[0].linked(9, 1));
-    let say = |bytes: &[u8]| {
-        evil.run(async {
+    let open_with = |bytes: &[u8]| {
+        peer.run(async {
             let (mut send, recv) = connection.open_bi().await.unwrap();
             let _ = send.write_all(bytes).await;
             (send, recv)
@@ -197,7 +197,7 @@ fn a_member_that_breaks_the_rules_of_a_pipe_loses_that_pipe_and_its_link_stays()
         ("a head beyond the limit", frame(PIPE, &vec![0; MAX_HEAD + 2])),
     ];
     for (number, (what, bytes)) in (1..).zip(heads) {
-        let _stream = say(&bytes);
+        let _stream = open_with(&bytes);
         wait(what, Duration::from_secs(2), || counted() == number);
     }
     assert!(nodes[0].recorder.seen.lock().unwrap().pipes.is_empty());
@@ -208,14 +208,14 @@ fn a_member_that_breaks_the_rules_of_a_pipe_loses_that_pipe_and_its_link_stays()
         ("a piece beyond the limit", piece((16 << 10) + 1)),
         ("a length beyond any limit", raw(u32::MAX, PIECE, 1, 0, b"")),
         ("an empty piece", piece(0)),
-        ("an ack for bytes that were never sent", frame(TOOK, &1_u32.to_be_bytes())),
-        ("an ack without a number", frame(TOOK, b"")),
+        ("an ack for bytes that were never sent", frame(PIPE_ACK, &1_u32.to_be_bytes())),
+        ("an ack without a number", frame(PIPE_ACK, b"")),
         ("a lane in a pipe", frame(LANE, &[0])),
         ("a pipe in a pipe", frame(PIPE, &[0])),
     ];
     for (what, bytes) in bodies {
         let before = counted();
-        let _stream = say(&[frame(PIPE, b"\0head"), bytes].concat());
+        let _stream = open_with(&[frame(PIPE, b"\0head"), bytes].concat());
         let (head, pipe) = accepted(&nodes[0]);
         assert_eq!(head, "head");
         let end = block(async {
@@ -229,8 +229,8 @@ fn a_member_that_breaks_the_rules_of_a_pipe_loses_that_pipe_and_its_link_stays()
         assert_eq!(end, Err(PipeError::Malformed), "{what}");
         assert_eq!(counted(), before + 1, "{what}");
     }
-    let (mut torn, _recv) = say(&[frame(PIPE, b"\x01"), piece(10)[..12].to_vec()].concat());
-    torn.finish().unwrap();
+    let (mut truncated, _recv) = open_with(&[frame(PIPE, b"\x01"), piece(10)[..12].to_vec()].concat());
+    truncated.finish().unwrap();
     assert_eq!(block(accepted(&nodes[0]).1.recv()), Err(PipeError::Malformed), "a truncated piece");
     assert!(connection.close_reason().is_none() && nodes[0].linked(9, 1));
     connection.close(0_u32.into(), b"");

@@ -128,9 +128,9 @@ impl World {
                 self.at(from.0).handle_history_request(name, &request);
                 self.settle(from.0);
             } else if let Output::Respond { request, body } = output {
-                let (asker, read) = self.requests[usize::try_from(request).unwrap()];
-                self.at(asker).handle_fetched(read, Some(body), now_ms);
-                self.settle(asker);
+                let (requester, read) = self.requests[usize::try_from(request).unwrap()];
+                self.at(requester).handle_fetched(read, Some(body), now_ms);
+                self.settle(requester);
             } else if let Output::Send { to, frame, .. } | Output::Toss { to, frame, .. } = output {
                 self.sent += 1;
                 self.bytes += frame.len() as u64;
@@ -179,7 +179,7 @@ impl World {
     }
 
     /// The subscribers of `room` according to its owner.
-    fn wanted_by(&mut self, owner: u16, room: &RoomKey) -> BTreeSet<u16> {
+    fn subscribers(&mut self, owner: u16, room: &RoomKey) -> BTreeSet<u16> {
         let (now, now_ms) = (self.now, self.now_ms);
         let publish = Publish {
             room: room.clone(),
@@ -252,28 +252,28 @@ fn populated(count: u16, rooms: u32) -> (World, Vec<Known>) {
 
 fn assert_known<'a>(world: &mut World, known: impl IntoIterator<Item = &'a Known>) {
     for (room, owner, wants) in known {
-        assert_eq!(&world.wanted_by(*owner, room), wants, "{room:?}");
+        assert_eq!(&world.subscribers(*owner, room), wants, "{room:?}");
     }
 }
 
 #[test]
-fn interest_that_the_owner_lost_is_noticed_and_said_again() {
+fn a_subscription_that_the_owner_lost_is_restored() {
     let (mut world, known) = populated(5, 200);
     assert_known(&mut world, &known);
     // Forge an unsubscribe, so that the owner loses a subscriber.
     for (room, owner, wants) in known.iter().step_by(20) {
-        let who = *wants.first().unwrap();
+        let subscriber = *wants.first().unwrap();
         let (now, now_ms) = (world.now, world.now_ms);
-        let lie = Control::InterestDrop { room: room.as_bytes() }.encode();
-        world.at(*owner).handle_frame(NodeId(who), &lie, now, now_ms).unwrap();
-        assert!(!world.wanted_by(*owner, room).contains(&who));
+        let forged = Control::InterestDrop { room: room.as_bytes() }.encode();
+        world.at(*owner).handle_frame(NodeId(subscriber), &forged, now, now_ms).unwrap();
+        assert!(!world.subscribers(*owner, room).contains(&subscriber));
     }
     world.pass(Duration::from_secs(20));
     assert_known(&mut world, &known);
 }
 
 #[test]
-fn interest_that_is_left_over_at_the_owner_ends() {
+fn a_stale_subscription_at_the_owner_is_removed() {
     let (mut world, mut known) = populated(5, 50);
     for (room, _, wants) in &known {
         let (node, now) = (*wants.first().unwrap(), world.now);
@@ -284,7 +284,7 @@ fn interest_that_is_left_over_at_the_owner_ends() {
     world.loses_drops = true;
     world.pass(Limits::default().linger + Duration::from_millis(500));
     world.loses_drops = false;
-    let left = known.iter().filter(|(room, owner, wants)| &world.wanted_by(*owner, room) == wants).count();
+    let left = known.iter().filter(|(room, owner, wants)| &world.subscribers(*owner, room) == wants).count();
     assert!(left > known.len() / 2, "no stale subscription remains in {} of {} rooms", known.len() - left, known.len());
     world.pass(Duration::from_secs(20));
     for (_, _, wants) in &mut known {
@@ -294,7 +294,7 @@ fn interest_that_is_left_over_at_the_owner_ends() {
 }
 
 #[test]
-fn interest_heals_whatever_is_lost() {
+fn subscriptions_converge_after_message_loss() {
     let (mut world, known) = populated(5, 0);
     assert!(known.is_empty());
     world.loss_percent = 30;
@@ -317,7 +317,7 @@ fn interest_heals_whatever_is_lost() {
 }
 
 #[test]
-fn a_quiet_cluster_says_one_digest_per_slot_and_sweep_and_little_else() {
+fn an_idle_cluster_sends_one_digest_per_slot_and_sweep_and_little_else() {
     let (mut world, known) = populated(5, 200);
     world.pass(Duration::from_secs(5));
     world.count();
@@ -344,20 +344,20 @@ fn resident() -> u64 {
     line.split_whitespace().nth(1).unwrap().parse::<u64>().unwrap() * 1024
 }
 
-fn argument<T: std::str::FromStr>(name: &str, usual: T) -> T {
-    std::env::var(name).ok().and_then(|value| value.parse().ok()).unwrap_or(usual)
+fn argument<T: std::str::FromStr>(name: &str, default: T) -> T {
+    std::env::var(name).ok().and_then(|value| value.parse().ok()).unwrap_or(default)
 }
 
 /// CPU time of this thread in seconds, which excludes other load on the machine.
-fn processor() -> f64 {
+fn cpu_seconds() -> f64 {
     let stat = std::fs::read_to_string("/proc/thread-self/schedstat").unwrap();
     stat.split_whitespace().next().unwrap().parse::<f64>().unwrap() / 1e9
 }
 
 fn timed<T>(work: impl FnOnce() -> T) -> (T, f64) {
-    let begin = processor();
+    let begin = cpu_seconds();
     let done = work();
-    (done, processor() - begin)
+    (done, cpu_seconds() - begin)
 }
 
 /// Measures only the owners' cost, by feeding them the subscribe messages directly.
@@ -386,7 +386,7 @@ fn owners_alone(count: u16, rooms: u32) {
 
 #[test]
 #[ignore = "run by cargo xtask sim interest"]
-fn figures() {
+fn measure() {
     let (count, rooms) = (argument("SIM_NODES", 100_u16), argument("SIM_ROOMS", 1_000_000_u32));
     println!("{count} nodes, {rooms} rooms, each with {WANTED_BY} subscribers other than its owner");
     owners_alone(count, rooms);
@@ -397,7 +397,7 @@ fn figures() {
     println!("total: {} MiB, {} bytes per room and subscriber", grown >> 20, grown / u64::from(rooms) / 3);
     println!("announced: {sent} messages, {} bytes each; {took:.1} s of one core in all", bytes / sent);
     quiet(&mut world, count);
-    healing(&mut world, &known, rooms);
+    repair(&mut world, &known, rooms);
     let left: Vec<u16> = (1..count).collect();
     owner_gone(&mut world, &left);
     world.pass(Duration::from_secs(20));
@@ -407,9 +407,9 @@ fn figures() {
         let leads = |node: &u16| world.nodes[usize::from(*node)].seats(room.slot()).leads();
         let owner = left.iter().copied().find(leads).unwrap_or_else(|| panic!("no node owns {room:?}"));
         let expected: BTreeSet<u16> = wants.iter().copied().filter(|node| ![0, owner].contains(node)).collect();
-        assert_eq!(world.wanted_by(owner, room), expected, "{room:?} at {owner}");
+        assert_eq!(world.subscribers(owner, room), expected, "{room:?} at {owner}");
     }
-    newcomer(&mut world, count, &left);
+    node_joins(&mut world, count, &left);
 }
 
 fn quiet(world: &mut World, count: u16) {
@@ -422,12 +422,12 @@ fn quiet(world: &mut World, count: u16) {
     println!("quiet: {} digests/s and {} bytes/s per node, {core:.2} ms/s of a core", rate(sent), rate(bytes));
 }
 
-fn healing(world: &mut World, known: &[Known], rooms: u32) {
+fn repair(world: &mut World, known: &[Known], rooms: u32) {
     for (room, owner, wants) in known.iter().skip(1).step_by(100) {
-        let lie = Control::InterestDrop { room: room.as_bytes() }.encode();
+        let forged = Control::InterestDrop { room: room.as_bytes() }.encode();
         let (now, now_ms) = (world.now, world.now_ms);
         let from = NodeId(*wants.first().unwrap());
-        world.at(*owner).handle_frame(from, &lie, now, now_ms).unwrap();
+        world.at(*owner).handle_frame(from, &forged, now, now_ms).unwrap();
     }
     world.pass(Duration::from_secs(18));
     let (sent, bytes, _) = world.count();
@@ -458,7 +458,7 @@ fn owner_gone(world: &mut World, left: &[u16]) {
 }
 
 /// Node 0 rejoins as a new incarnation.
-fn newcomer(world: &mut World, count: u16, left: &[u16]) {
+fn node_joins(world: &mut World, count: u16, left: &[u16]) {
     world.count();
     let ((), took) = timed(|| {
         world.nodes[0] = slots(0);

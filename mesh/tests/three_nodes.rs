@@ -87,7 +87,7 @@ fn ten_thousand_frames_per_pair_and_lane_arrive_once_and_in_order() {
 }
 
 #[test]
-fn a_stopped_node_is_noticed_and_comes_back_with_a_higher_generation() {
+fn a_stopped_node_is_detected_and_rejoins_with_a_higher_generation() {
     let (mut nodes, _) = three();
     let seeds = [nodes[0].addr];
     let last = std::mem::replace(&mut nodes[2], Node::join(9, 1, &[]));
@@ -135,7 +135,7 @@ fn freeze(node: &Node, by: &Node) {
 }
 
 #[test]
-fn a_restart_before_anyone_noticed_replaces_the_link_down_then_up() {
+fn an_undetected_restart_replaces_the_link_with_down_then_up() {
     let ([first, second, mut old], _) = three();
     freeze(&old, &first);
     let start = Instant::now();
@@ -161,7 +161,7 @@ fn a_restart_before_anyone_noticed_replaces_the_link_down_then_up() {
 }
 
 #[test]
-fn a_node_that_is_started_a_second_time_while_it_runs_steps_back_and_disturbs_nobody() {
+fn a_second_process_of_a_running_node_stops_without_disturbing_the_cluster() {
     let (nodes, _) = three();
     let before: Vec<_> = nodes.iter().map(Node::links).collect();
     // Start the duplicate repeatedly, as a supervisor would.
@@ -181,7 +181,7 @@ fn a_node_that_is_started_a_second_time_while_it_runs_steps_back_and_disturbs_no
 }
 
 #[test]
-fn two_processes_of_a_node_that_meet_each_other_end_with_the_earlier_one() {
+fn the_earlier_of_two_connected_processes_of_a_node_survives() {
     let first = Node::join(2, 1, &[]);
     let mut twin = Node::join(2, 7, &[first.addr]);
     let end = twin.ended(Duration::from_secs(3)).unwrap_err();
@@ -207,15 +207,15 @@ fn a_node_with_another_cluster_key_is_refused() {
 fn requests_are_answered_refused_or_time_out() {
     let (nodes, _) = three();
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
-    let ask = |to: u16, body: &'static [u8]| {
+    let request = |to: u16, body: &'static [u8]| {
         runtime.block_on(nodes[0].mesh.request(NodeId(to), Bytes::from_static(body), Duration::from_secs(5)))
     };
-    assert_eq!(ask(1, b"echo 1"), Ok(Bytes::from_static(b"echo 1")));
-    assert_eq!(ask(2, b"echo 2"), Ok(Bytes::from_static(b"echo 2")));
-    assert_eq!(ask(2, b"large").map(|answer| answer.len()), Ok(mesh::MAX_ANSWER));
-    assert_eq!(ask(2, b"other"), Err(RequestError::Refused));
-    assert_eq!(ask(7, b"echo"), Err(RequestError::NoLink));
-    assert_eq!(ask(0, b"echo"), Err(RequestError::NoLink));
+    assert_eq!(request(1, b"echo 1"), Ok(Bytes::from_static(b"echo 1")));
+    assert_eq!(request(2, b"echo 2"), Ok(Bytes::from_static(b"echo 2")));
+    assert_eq!(request(2, b"large").map(|reply| reply.len()), Ok(mesh::MAX_ANSWER));
+    assert_eq!(request(2, b"other"), Err(RequestError::Refused));
+    assert_eq!(request(7, b"echo"), Err(RequestError::NoLink));
+    assert_eq!(request(0, b"echo"), Err(RequestError::NoLink));
     let large = Bytes::from(vec![0; mesh::MAX_REQUEST + 1]);
     let result = runtime.block_on(nodes[0].mesh.request(NodeId(1), large, Duration::from_secs(5)));
     assert_eq!(result, Err(RequestError::TooLarge));
@@ -228,14 +228,14 @@ fn requests_are_answered_refused_or_time_out() {
 fn a_request_ends_when_its_link_does() {
     let (mut nodes, _) = three();
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
-    let asked = nodes[0].mesh.request(NodeId(2), Bytes::from_static(b"keep"), Duration::from_secs(60));
+    let pending = nodes[0].mesh.request(NodeId(2), Bytes::from_static(b"keep"), Duration::from_secs(60));
     wait("the request to arrive", Duration::from_secs(2), || nodes[2].recorder.seen.lock().unwrap().kept.len() == 1);
     drop(std::mem::replace(&mut nodes[2], Node::join(9, 1, &[])));
-    assert_eq!(runtime.block_on(asked), Err(RequestError::LinkLost));
+    assert_eq!(runtime.block_on(pending), Err(RequestError::LinkLost));
 }
 
 #[test]
-fn a_frozen_node_is_declared_down_and_taken_back_when_it_thaws() {
+fn a_frozen_node_is_declared_down_and_rejoins_when_it_resumes() {
     let (nodes, _) = three();
     let frozen = &nodes[2].recorder.frozen;
     frozen.store(true, std::sync::atomic::Ordering::SeqCst);
@@ -283,7 +283,7 @@ fn a_slow_receiver_makes_the_sender_full_and_loses_nothing() {
 }
 
 #[test]
-fn a_receiver_that_holds_every_lane_still_answers_questions_and_stays_a_member() {
+fn a_receiver_that_holds_every_lane_still_replies_to_requests_and_stays_a_member() {
     let (nodes, _) = three();
     nodes[1].recorder.held.store(u8::MAX, std::sync::atomic::Ordering::SeqCst);
     let chunk = Bytes::from(vec![0; 16 << 10]);
@@ -297,8 +297,8 @@ fn a_receiver_that_holds_every_lane_still_answers_questions_and_stays_a_member()
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
     let large = Bytes::from([&b"echo"[..], &vec![1; 512 << 10]].concat());
     for _ in 0..4 {
-        let asked = nodes[0].mesh.request(NodeId(1), large.clone(), Duration::from_secs(5));
-        assert_eq!(runtime.block_on(asked), Ok(large.clone()));
+        let pending = nodes[0].mesh.request(NodeId(1), large.clone(), Duration::from_secs(5));
+        assert_eq!(runtime.block_on(pending), Ok(large.clone()));
     }
     assert!(nodes.iter().all(|node| node.members() == [0, 1, 2]));
 }
@@ -350,7 +350,7 @@ fn nodes_that_start_together_have_one_link_per_pair_and_none_that_flapped() {
 }
 
 #[test]
-fn a_node_that_listens_on_every_address_of_both_families_is_reached_by_the_older_one() {
+fn a_dual_stack_node_is_reachable_over_ipv4() {
     let first = Node::start(Config { listen: "[::]:0".parse().unwrap(), ..config(0, 1, &[]) });
     let second = Node::join(1, 1, &[SocketAddr::from(([127, 0, 0, 1], first.addr.port()))]);
     wait("a cluster of two", Duration::from_secs(3), || {

@@ -43,14 +43,14 @@ fn frames_per_second_of_two_hundred_bytes() {
 
 #[test]
 #[ignore = "a measurement: run it alone, in release"]
-fn round_trips_of_questions() {
+fn round_trips_of_requests() {
     let [first, _second] = two();
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
     let mut took: Vec<Duration> = (0..5000)
         .map(|_| {
             let start = Instant::now();
-            let asked = first.mesh.request(NodeId(1), Bytes::from_static(b"echo"), Duration::from_secs(1));
-            runtime.block_on(asked).unwrap();
+            let pending = first.mesh.request(NodeId(1), Bytes::from_static(b"echo"), Duration::from_secs(1));
+            runtime.block_on(pending).unwrap();
             start.elapsed()
         })
         .collect();

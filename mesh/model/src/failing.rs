@@ -36,12 +36,12 @@ impl Rules {
         let alone = [Some(state.member(node)), None, None];
         let mut term = Term { active: true, ..Term::proposed(number, next.forks, NONE, alone) };
         state.held(node).for_each(|frame| term.log.push(frame));
-        (term.base, term.from, term.acked, term.released) =
+        (term.base, term.from, term.acked, term.committed) =
             (term.log.len(), term.log.len(), term.log.len(), term.log.len());
         let (len, index) = (term.log.len(), next.add(term));
         let me = next.node_mut(node);
         me.enter(index, true);
-        (me.leading, me.held) = (true, Held::whole(index, len));
+        (me.leading, me.held) = (true, Held::prefix(index, len));
         steps.push((Action::Fork { node }, next));
     }
 }

@@ -5,9 +5,9 @@
 
 /// A bug injected into one rule.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Flaw {
+pub(crate) enum Bug {
     /// The owner commits a frame before its replica holds it.
-    ReleasedBeforeAck,
+    CommitBeforeAck,
     /// An ack from the previous replica set counts in the new term.
     OldAckCounts,
     /// A member votes for more than one proposal in a term.
@@ -20,68 +20,68 @@ pub(crate) enum Flaw {
     SyncingTakesOver,
     /// A backfilling replica that has already received its owner's first message proposes the witness as the next
     /// owner.
-    MetLetsTakeOver,
+    SyncingReplicaYields,
     /// A replica that proposed the witness as the next owner keeps accepting frames from the old owner.
-    LetGoesOn,
+    YieldedReplicaAcks,
     /// A replica that has left a term still acks that term's owner.
-    FencedIsAcked,
+    FencedOwnerIsAcked,
     /// An owner that has handed over keeps appending and committing frames.
-    SealedGoesOn,
+    SealedOwnerContinues,
     /// A new owner commits inherited frames before its replica has acknowledged the new term.
-    ShownBeforeMet,
+    CommitBeforeFirstAck,
     /// Frames that an earlier owner may have committed are assumed to be on the replica.
-    ShownUncopied,
+    InheritedCountsAsReplicated,
     /// A new owner starts with its local log even if that log is not in sync.
     NewOwnerWithoutLog,
     /// The commit position sent in a handover omits the frames that the old owner inherited as committed.
     InheritanceForgotten,
     /// A replica that skipped a term counts as in sync in the next one.
-    SkippedCountsAsWhole,
+    SkippedTermCountsAsInSync,
     /// On a term change, a replica whose log has a missing range drops the frames after that range.
     TailDropped,
     /// After a partition, the losing side joins the other lineage without merging its frames.
-    HealForgets,
+    MergeDropsFrames,
 }
 
-impl Flaw {
+impl Bug {
     /// Every injected bug.
-    pub(crate) const ALL: [Flaw; 17] = [
-        Flaw::ReleasedBeforeAck,
-        Flaw::OldAckCounts,
-        Flaw::VotesTwice,
-        Flaw::RestartedVotes,
-        Flaw::TakeoverAlone,
-        Flaw::SyncingTakesOver,
-        Flaw::MetLetsTakeOver,
-        Flaw::LetGoesOn,
-        Flaw::FencedIsAcked,
-        Flaw::SealedGoesOn,
-        Flaw::ShownBeforeMet,
-        Flaw::ShownUncopied,
-        Flaw::NewOwnerWithoutLog,
-        Flaw::InheritanceForgotten,
-        Flaw::SkippedCountsAsWhole,
-        Flaw::TailDropped,
-        Flaw::HealForgets,
+    pub(crate) const ALL: [Bug; 17] = [
+        Bug::CommitBeforeAck,
+        Bug::OldAckCounts,
+        Bug::VotesTwice,
+        Bug::RestartedVotes,
+        Bug::TakeoverAlone,
+        Bug::SyncingTakesOver,
+        Bug::SyncingReplicaYields,
+        Bug::YieldedReplicaAcks,
+        Bug::FencedOwnerIsAcked,
+        Bug::SealedOwnerContinues,
+        Bug::CommitBeforeFirstAck,
+        Bug::InheritedCountsAsReplicated,
+        Bug::NewOwnerWithoutLog,
+        Bug::InheritanceForgotten,
+        Bug::SkippedTermCountsAsInSync,
+        Bug::TailDropped,
+        Bug::MergeDropsFrames,
     ];
 
     /// Whether the bug makes nodes act on obsolete messages, which the correct rules ignore.
-    pub(crate) fn heeds_the_past(self) -> bool {
+    pub(crate) fn uses_obsolete_messages(self) -> bool {
         match self {
-            Flaw::OldAckCounts | Flaw::VotesTwice | Flaw::RestartedVotes | Flaw::FencedIsAcked => true,
-            Flaw::ReleasedBeforeAck
-            | Flaw::TakeoverAlone
-            | Flaw::SyncingTakesOver
-            | Flaw::MetLetsTakeOver
-            | Flaw::LetGoesOn
-            | Flaw::SealedGoesOn
-            | Flaw::ShownBeforeMet
-            | Flaw::ShownUncopied
-            | Flaw::NewOwnerWithoutLog
-            | Flaw::InheritanceForgotten
-            | Flaw::SkippedCountsAsWhole
-            | Flaw::TailDropped
-            | Flaw::HealForgets => false,
+            Bug::OldAckCounts | Bug::VotesTwice | Bug::RestartedVotes | Bug::FencedOwnerIsAcked => true,
+            Bug::CommitBeforeAck
+            | Bug::TakeoverAlone
+            | Bug::SyncingTakesOver
+            | Bug::SyncingReplicaYields
+            | Bug::YieldedReplicaAcks
+            | Bug::SealedOwnerContinues
+            | Bug::CommitBeforeFirstAck
+            | Bug::InheritedCountsAsReplicated
+            | Bug::NewOwnerWithoutLog
+            | Bug::InheritanceForgotten
+            | Bug::SkippedTermCountsAsInSync
+            | Bug::TailDropped
+            | Bug::MergeDropsFrames => false,
         }
     }
 }

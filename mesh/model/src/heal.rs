@@ -18,8 +18,8 @@ mod showing;
 mod state;
 mod words;
 
-pub(crate) use flaw::Flaw;
-pub(crate) use rules::{Bounds, Heal};
+pub(crate) use flaw::Bug;
+pub(crate) use rules::{Bounds, MergeRules};
 
 /// The bounds of each search. A search is exhaustive if the budget allows.
 pub(crate) const SEARCHES: [Bounds; 6] = [
@@ -32,4 +32,4 @@ pub(crate) const SEARCHES: [Bounds; 6] = [
 ];
 
 /// The bounds within which the injected bugs are searched for.
-pub(crate) const FLAWED: Bounds = Bounds { nodes: 4, messages: 1, lineages: 3, crashes: 1 };
+pub(crate) const BUG_BOUNDS: Bounds = Bounds { nodes: 4, messages: 1, lineages: 3, crashes: 1 };

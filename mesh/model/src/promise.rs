@@ -5,15 +5,15 @@
 
 use crate::{
     rules::{Action, Rules, Steps},
-    search::World,
+    search::Model,
     state::{Frame, NODES, NONE, OWNER, REPLICA, State, Term, WITNESS},
     words,
 };
 
-impl World for Rules {
+impl Model for Rules {
     type State = State;
     type Action = Action;
-    type Broken = Broken;
+    type Violation = Violation;
     type Goal = Goal;
     const GOALS: &'static [Goal] = &Goal::ALL;
 
@@ -29,8 +29,8 @@ impl World for Rules {
         state.fingerprint()
     }
 
-    fn broken(state: &State) -> Option<Broken> {
-        broken(state)
+    fn violation(state: &State) -> Option<Violation> {
+        violation(state)
     }
 
     fn reached(goal: Goal, action: Action, state: &State) -> bool {
@@ -41,18 +41,18 @@ impl World for Rules {
         words::title(&self.bounds)
     }
 
-    fn sentence(broken: Broken) -> &'static str {
-        words::sentence(broken)
+    fn describe_violation(violation: Violation) -> &'static str {
+        words::violation(violation)
     }
 
-    fn told(action: Action, state: &State) -> String {
-        words::told(action, state)
+    fn describe_step(action: Action, state: &State) -> String {
+        words::step(action, state)
     }
 }
 
 /// A violated invariant.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Broken {
+pub(crate) enum Violation {
     /// Two different frames were committed at the same lineage and offset.
     TwoFrames,
     /// A committed frame is missing from the log of a later owner in the same lineage.
@@ -60,58 +60,58 @@ pub(crate) enum Broken {
     /// Two terms were elected as successors of the same term (split brain).
     TwoBranches,
     /// A frame was first committed while the replica did not hold it.
-    Uncopied,
+    Unreplicated,
     /// A frame that two nodes held when it was committed is no longer on any node.
     Lost,
 }
 
 /// The first invariant that `state` violates.
-fn broken(state: &State) -> Option<Broken> {
+fn violation(state: &State) -> Option<Violation> {
     let count = state.count();
     for one in 0..count {
         for two in (0..count).filter(|two| *two != one) {
             let (first, second) = (state.term(one), state.term(two));
             if first.parent != NONE && first.parent == second.parent && state.decided(one) && state.decided(two) {
-                return Some(Broken::TwoBranches);
+                return Some(Violation::TwoBranches);
             }
             if first.lineage != second.lineage || !first.active || !second.active {
                 continue;
             }
             let common = first.log.common(&second.log);
-            if common < first.released.min(second.released) {
-                return Some(Broken::TwoFrames);
+            if common < first.committed.min(second.committed) {
+                return Some(Violation::TwoFrames);
             }
-            if first.number < second.number && common < first.released {
-                return Some(Broken::NotInherited);
+            if first.number < second.number && common < first.committed {
+                return Some(Violation::NotInherited);
             }
         }
     }
-    if (0..count).any(|term| is_uncopied(state, term)) {
-        return Some(Broken::Uncopied);
+    if (0..count).any(|term| is_unreplicated(state, term)) {
+        return Some(Violation::Unreplicated);
     }
-    (0..count).any(|term| is_lost(state, term)).then_some(Broken::Lost)
+    (0..count).any(|term| is_lost(state, term)).then_some(Violation::Lost)
 }
 
 /// Whether the term's current replica lacks a frame that was first committed in this term.
-fn is_uncopied(state: &State, index: u8) -> bool {
+fn is_unreplicated(state: &State, index: u8) -> bool {
     let term = state.term(index);
     let replica =
-        (0..NODES).find(|node| state.node(*node).held.of == index && state.seat(index, *node) == Some(REPLICA));
+        (0..NODES).find(|node| state.node(*node).held.of == index && state.role(index, *node) == Some(REPLICA));
     let before = (0..state.count()).filter(|other| *other != index).map(|other| state.term(other));
-    let before = before.filter(|other| other.lineage == term.lineage).map(|other| other.released).max().unwrap_or(0);
+    let before = before.filter(|other| other.lineage == term.lineage).map(|other| other.committed).max().unwrap_or(0);
     replica.is_some_and(|node| {
         let held: Vec<Frame> = state.held(node).collect();
-        let shown = term.log.frames().iter().take(usize::from(term.released)).skip(usize::from(before));
-        shown.into_iter().any(|frame| !held.contains(frame))
+        let committed = term.log.frames().iter().take(usize::from(term.committed)).skip(usize::from(before));
+        committed.into_iter().any(|frame| !held.contains(frame))
     })
 }
 
 /// Whether a frame that was appended and committed in this term, with a replica, is no longer on any node.
 fn is_lost(state: &State, index: u8) -> bool {
     let term = state.term(index);
-    let shown = term.log.frames().iter().take(usize::from(term.released)).filter(|frame| frame.stamped == index);
+    let committed = term.log.frames().iter().take(usize::from(term.committed)).filter(|frame| frame.term == index);
     let held = |message: u8| (0..NODES).any(|node| state.held(node).any(|frame| frame.message == message));
-    term.triple[REPLICA].is_some() && shown.into_iter().any(|frame| !held(frame.message))
+    term.replica_set[REPLICA].is_some() && committed.into_iter().any(|frame| !held(frame.message))
 }
 
 /// A situation that the search must reach, to show that the model is not vacuous.
@@ -122,7 +122,7 @@ pub(crate) enum Goal {
     /// A replica took over after the owner crashed.
     TakeoverAfterCrash,
     /// A new replica received nothing from its owner, and the previous replica took over.
-    LetTakeOver,
+    WitnessTakeover,
     /// An owner handed over to another node, which committed a frame.
     Handoff,
     /// The target of a handover crashed before it started, and the lineage continued.
@@ -132,11 +132,11 @@ pub(crate) enum Goal {
     /// The witness was replaced.
     WitnessChange,
     /// A restarted node is the replica again and is in sync.
-    Return,
+    Rejoin,
     /// A new lineage committed a frame.
     NewLineage,
     /// A node with frames of another lineage joined the lineage that contains all of their messages.
-    Heal,
+    Merge,
 }
 
 impl Goal {
@@ -144,14 +144,14 @@ impl Goal {
     pub(crate) const ALL: [Goal; 10] = [
         Goal::Takeover,
         Goal::TakeoverAfterCrash,
-        Goal::LetTakeOver,
+        Goal::WitnessTakeover,
         Goal::Handoff,
         Goal::HandoffSurvived,
         Goal::ReplicaChange,
         Goal::WitnessChange,
-        Goal::Return,
+        Goal::Rejoin,
         Goal::NewLineage,
-        Goal::Heal,
+        Goal::Merge,
     ];
 
     /// Whether `action`, which led to `state`, reached this goal.
@@ -159,45 +159,49 @@ impl Goal {
         let any = |of: &dyn Fn(&Term, Option<&Term>) -> bool| {
             state.terms().iter().filter(|term| term.active).any(|term| of(term, parent(state, term)))
         };
-        let shows = |term: &Term| term.released > term.base;
+        let commits = |term: &Term| term.committed > term.base;
         match self {
-            Goal::Takeover => any(&|term, old| old.is_some_and(|old| took_over(term, old)) && shows(term)),
+            Goal::Takeover => any(&|term, old| old.is_some_and(|old| took_over(term, old)) && commits(term)),
             Goal::TakeoverAfterCrash => any(&|term, old| {
-                old.is_some_and(|old| took_over(term, old) && is_dead(state, old, OWNER)) && shows(term)
+                old.is_some_and(|old| took_over(term, old) && is_dead(state, old, OWNER)) && commits(term)
             }),
-            Goal::LetTakeOver => any(&|term, old| {
+            Goal::WitnessTakeover => any(&|term, old| {
                 old.is_some_and(|old| {
-                    !term.sealed && term.triple[OWNER] == old.triple[WITNESS] && is_dead(state, old, OWNER)
-                }) && shows(term)
+                    !term.sealed && term.replica_set[OWNER] == old.replica_set[WITNESS] && is_dead(state, old, OWNER)
+                }) && commits(term)
             }),
-            Goal::Handoff => any(&|term, _| term.sealed && shows(term)),
+            Goal::Handoff => any(&|term, _| term.sealed && commits(term)),
             Goal::HandoffSurvived => any(&|term, old| {
-                old.is_some_and(|old| old.sealed && !old.active && is_dead(state, old, OWNER)) && shows(term)
+                old.is_some_and(|old| old.sealed && !old.active && is_dead(state, old, OWNER)) && commits(term)
             }),
             Goal::ReplicaChange => any(&|term, old| {
                 old.is_some_and(|old| {
-                    term.triple[OWNER] == old.triple[OWNER] && term.triple[REPLICA] == old.triple[WITNESS]
-                }) && term.triple[REPLICA].is_some_and(|replica| is_whole(state, replica.node))
+                    term.replica_set[OWNER] == old.replica_set[OWNER]
+                        && term.replica_set[REPLICA] == old.replica_set[WITNESS]
+                }) && term.replica_set[REPLICA].is_some_and(|replica| is_in_sync(state, replica.node))
             }),
             Goal::WitnessChange => any(&|term, old| {
-                old.is_some_and(|old| term.triple[..WITNESS] == old.triple[..WITNESS] && old.triple[REPLICA].is_some())
+                old.is_some_and(|old| {
+                    term.replica_set[..WITNESS] == old.replica_set[..WITNESS] && old.replica_set[REPLICA].is_some()
+                })
             }),
-            Goal::Return => any(&|term, _| {
-                term.triple[REPLICA].is_some_and(|replica| replica.generation > 0 && is_whole(state, replica.node))
+            Goal::Rejoin => any(&|term, _| {
+                term.replica_set[REPLICA]
+                    .is_some_and(|replica| replica.generation > 0 && is_in_sync(state, replica.node))
             }),
-            Goal::NewLineage => any(&|term, _| term.lineage > 0 && shows(term)),
-            Goal::Heal => match action {
+            Goal::NewLineage => any(&|term, _| term.lineage > 0 && commits(term)),
+            Goal::Merge => match action {
                 Action::Enter { node, term } => {
-                    let foreign = |frame: Frame| state.term(frame.stamped).lineage != state.term(term).lineage;
+                    let foreign = |frame: Frame| state.term(frame.term).lineage != state.term(term).lineage;
                     state.held(node).any(foreign)
                 }
-                Action::Stamp { .. }
+                Action::Append { .. }
                 | Action::Receive { .. }
-                | Action::Release { .. }
+                | Action::Commit { .. }
                 | Action::Propose { .. }
                 | Action::Vote { .. }
                 | Action::Begin { .. }
-                | Action::Fill { .. }
+                | Action::Backfill { .. }
                 | Action::Crash { .. }
                 | Action::Fork { .. } => false,
             },
@@ -210,16 +214,16 @@ fn parent<'a>(state: &'a State, term: &Term) -> Option<&'a Term> {
 }
 
 fn took_over(term: &Term, old: &Term) -> bool {
-    !term.sealed && old.triple[REPLICA].is_some() && term.triple[OWNER] == old.triple[REPLICA]
+    !term.sealed && old.replica_set[REPLICA].is_some() && term.replica_set[OWNER] == old.replica_set[REPLICA]
 }
 
 /// Whether the member with that role in `term` has crashed since.
-fn is_dead(state: &State, term: &Term, seat: usize) -> bool {
-    term.triple[seat].is_some_and(|member| state.node(member.node).generation > member.generation)
+fn is_dead(state: &State, term: &Term, role: usize) -> bool {
+    term.replica_set[role].is_some_and(|member| state.node(member.node).generation > member.generation)
 }
 
 /// Whether the replica `node` is in sync in its current term and holds at least one frame.
-fn is_whole(state: &State, node: u8) -> bool {
+fn is_in_sync(state: &State, node: u8) -> bool {
     let node = state.node(node);
-    node.complete && node.held.of == node.at && node.held.len > 0
+    node.in_sync && node.held.of == node.at && node.held.len > 0
 }

@@ -7,10 +7,10 @@
 use std::{fmt::Debug, time::Duration};
 
 use crate::{
-    flaw::Flaw,
-    heal::{self, Heal},
+    flaw::Bug,
+    heal::{self, MergeRules},
     rules::{Bounds, Changes, Rules},
-    search::{Budget, Found, Trace, World, search},
+    search::{Budget, Model, SearchResult, Trace, search},
 };
 
 /// The bounds of each search. A search is exhaustive if the budget allows; the bounds complement each other.
@@ -24,32 +24,32 @@ pub(crate) const SEARCHES: [Bounds; 6] = [
 ];
 
 /// The bounds within which an injected bug is searched for.
-pub(crate) fn bounds_of(flaw: Flaw) -> Bounds {
+pub(crate) fn bounds_of(bug: Bug) -> Bounds {
     let usual = Bounds { nodes: 3, messages: 2, terms: 4, crashes: 1, forks: 0, changes: Changes::All };
-    match flaw {
-        Flaw::ShownBeforeMet | Flaw::SkippedCountsAsWhole | Flaw::InheritanceForgotten => {
+    match bug {
+        Bug::CommitBeforeFirstAck | Bug::SkippedTermCountsAsInSync | Bug::InheritanceForgotten => {
             Bounds { messages: 1, ..usual }
         }
-        Flaw::TailDropped => Bounds { terms: 3, ..usual },
-        Flaw::HealForgets => Bounds { forks: 1, ..usual },
-        Flaw::ReleasedBeforeAck
-        | Flaw::OldAckCounts
-        | Flaw::VotesTwice
-        | Flaw::RestartedVotes
-        | Flaw::TakeoverAlone
-        | Flaw::SyncingTakesOver
-        | Flaw::MetLetsTakeOver
-        | Flaw::LetGoesOn
-        | Flaw::FencedIsAcked
-        | Flaw::SealedGoesOn
-        | Flaw::ShownUncopied
-        | Flaw::NewOwnerWithoutLog => usual,
+        Bug::TailDropped => Bounds { terms: 3, ..usual },
+        Bug::MergeDropsFrames => Bounds { forks: 1, ..usual },
+        Bug::CommitBeforeAck
+        | Bug::OldAckCounts
+        | Bug::VotesTwice
+        | Bug::RestartedVotes
+        | Bug::TakeoverAlone
+        | Bug::SyncingTakesOver
+        | Bug::SyncingReplicaYields
+        | Bug::YieldedReplicaAcks
+        | Bug::FencedOwnerIsAcked
+        | Bug::SealedOwnerContinues
+        | Bug::InheritedCountsAsReplicated
+        | Bug::NewOwnerWithoutLog => usual,
     }
 }
 
 /// Checks both models, or only the merge model, and prints the results. Returns `true` if all checks pass.
-pub(crate) fn run(budget: Budget, only_heal: bool) -> bool {
-    let good = (only_heal || run_terms(budget)) & run_heal(budget);
+pub(crate) fn run(budget: Budget, only_merge: bool) -> bool {
+    let good = (only_merge || run_terms(budget)) & run_merge(budget);
     let end =
         if good { "all invariants held, all goals reached, all injected bugs found" } else { "FAILED, see above" };
     println!("\nmodel: {end}");
@@ -58,31 +58,31 @@ pub(crate) fn run(budget: Budget, only_heal: bool) -> bool {
 
 fn run_terms(budget: Budget) -> bool {
     println!("TERM MODEL\n");
-    let rules = SEARCHES.map(|bounds| Rules { bounds, flaw: None });
-    judge(&rules, &Flaw::ALL.map(|flaw| (flaw, Rules { bounds: bounds_of(flaw), flaw: Some(flaw) })), budget)
+    let rules = SEARCHES.map(|bounds| Rules { bounds, bug: None });
+    check(&rules, &Bug::ALL.map(|bug| (bug, Rules { bounds: bounds_of(bug), bug: Some(bug) })), budget)
 }
 
-fn run_heal(budget: Budget) -> bool {
+fn run_merge(budget: Budget) -> bool {
     println!("\nMERGE MODEL\n");
-    let rules = heal::SEARCHES.map(|bounds| Heal { bounds, flaw: None });
-    let flawed = |flaw| (flaw, Heal { bounds: heal::FLAWED, flaw: Some(flaw) });
-    judge(&rules, &heal::Flaw::ALL.map(flawed), budget)
+    let rules = heal::SEARCHES.map(|bounds| MergeRules { bounds, bug: None });
+    let buggy = |bug| (bug, MergeRules { bounds: heal::BUG_BOUNDS, bug: Some(bug) });
+    check(&rules, &heal::Bug::ALL.map(buggy), budget)
 }
 
 /// Searches the correct rules within each set of bounds, then the rules with one injected bug at a time.
-fn judge<W: World>(rules: &[W], flawed: &[(impl Debug, W)], budget: Budget) -> bool {
+fn check<W: Model>(rules: &[W], buggy: &[(impl Debug, W)], budget: Budget) -> bool {
     let mut goals = vec![None; W::GOALS.len()];
     let mut good = true;
     println!("Correct rules:");
     for world in rules {
         let found = search(world, budget);
-        println!("  {}\n    {}", world.title(), figures(&found));
+        println!("  {}\n    {}", world.title(), summary(&found));
         for (known, new) in goals.iter_mut().zip(&found.goals) {
             *known = [*known, *new].into_iter().flatten().min();
         }
-        if let Some((broken, trace)) = &found.broken {
+        if let Some((violation, trace)) = &found.violation {
             good = false;
-            println!("    VIOLATED: {}\n{}", W::sentence(*broken), steps::<W>(trace));
+            println!("    VIOLATED: {}\n{}", W::describe_violation(*violation), steps::<W>(trace));
         }
     }
     println!("\nGoals, with the length of the shortest trace:");
@@ -91,24 +91,29 @@ fn judge<W: World>(rules: &[W], flawed: &[(impl Debug, W)], budget: Budget) -> b
         println!("  {goal:?}: {}", reached.map_or_else(|| "NEVER".to_owned(), |depth: u32| depth.to_string()));
     }
     println!("\nRules with one injected bug:");
-    for (flaw, world) in flawed {
+    for (bug, world) in buggy {
         let found = search(world, budget);
-        match &found.broken {
-            Some((broken, trace)) => {
-                println!("  {flaw:?}: {} ({})\n{}", W::sentence(*broken), figures(&found), steps::<W>(trace));
+        match &found.violation {
+            Some((violation, trace)) => {
+                println!(
+                    "  {bug:?}: {} ({})\n{}",
+                    W::describe_violation(*violation),
+                    summary(&found),
+                    steps::<W>(trace)
+                );
             }
             None => {
                 good = false;
-                println!("  {flaw:?}: NOT FOUND ({})", figures(&found));
+                println!("  {bug:?}: NOT FOUND ({})", summary(&found));
             }
         }
     }
     good
 }
 
-fn figures<W: World>(found: &Found<W>) -> String {
-    let Found { states, steps, depth, took, complete, broken, .. } = found;
-    let end = match (broken, complete) {
+fn summary<W: Model>(found: &SearchResult<W>) -> String {
+    let SearchResult { states, steps, depth, took, complete, violation, .. } = found;
+    let end = match (violation, complete) {
         (Some(_), _) => "",
         (None, true) => ", exhaustive",
         (None, false) => ", INCOMPLETE: budget exceeded",
@@ -116,9 +121,9 @@ fn figures<W: World>(found: &Found<W>) -> String {
     format!("{states} states, {steps} steps, depth {depth}, {:.1} s{end}", took.as_secs_f64())
 }
 
-fn steps<W: World>(trace: &Trace<W>) -> String {
+fn steps<W: Model>(trace: &Trace<W>) -> String {
     let lines = trace.iter().enumerate();
-    let lines = lines.map(|(n, (action, state))| format!("    {:>2}. {}", n + 1, W::told(*action, state)));
+    let lines = lines.map(|(n, (action, state))| format!("    {:>2}. {}", n + 1, W::describe_step(*action, state)));
     lines.collect::<Vec<_>>().join("\n")
 }
 
@@ -130,69 +135,70 @@ pub(crate) fn budget(millions: usize, seconds: u64) -> Budget {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::promise::{Broken, Goal};
+    use crate::promise::{Goal, Violation};
 
     /// Bounds small enough for a debug build.
     fn small(nodes: u8, terms: u8, forks: u8) -> Bounds {
         Bounds { nodes, messages: 1, terms, crashes: 1, forks, changes: Changes::All }
     }
 
-    fn all_holds<W: World>(world: &W) {
+    fn assert_invariants_hold<W: Model>(world: &W) {
         let found = search(world, budget(2, 60));
-        let way = found.broken.as_ref().map(|(_, trace)| steps::<W>(trace));
-        assert_eq!(way, None, "{}", world.title());
-        assert!(found.complete && found.states > 1_000, "{}: {}", world.title(), figures(&found));
+        let counterexample = found.violation.as_ref().map(|(_, trace)| steps::<W>(trace));
+        assert_eq!(counterexample, None, "{}", world.title());
+        assert!(found.complete && found.states > 1_000, "{}: {}", world.title(), summary(&found));
     }
 
     #[test]
-    fn in_small_bounds_every_promise_holds_in_every_state() {
+    fn every_invariant_holds_within_small_bounds() {
         for bounds in [small(2, 3, 1), small(3, 2, 1), small(4, 2, 1)] {
-            all_holds(&Rules { bounds, flaw: None });
+            assert_invariants_hold(&Rules { bounds, bug: None });
         }
     }
 
     #[test]
-    fn a_heal_within_small_bounds_keeps_every_promise() {
+    fn every_merge_invariant_holds_within_small_bounds() {
         let bounds = heal::Bounds { nodes: 3, messages: 1, lineages: 3, crashes: 1 };
-        all_holds(&Heal { bounds, flaw: None });
-        let found = search(&Heal { bounds, flaw: Some(heal::Flaw::PastIsNews) }, budget(1, 60));
-        assert!(found.broken.is_some_and(|(_, trace)| steps::<Heal>(&trace).lines().count() < 12));
+        assert_invariants_hold(&MergeRules { bounds, bug: None });
+        let found = search(&MergeRules { bounds, bug: Some(heal::Bug::HistoryDeliveredAsNew) }, budget(1, 60));
+        assert!(found.violation.is_some_and(|(_, trace)| steps::<MergeRules>(&trace).lines().count() < 12));
     }
 
     #[test]
-    fn mistakes_that_show_early_are_found_and_the_way_there_is_told() {
+    fn shallow_bugs_are_found_with_a_readable_trace() {
         let early = [
-            (Flaw::ReleasedBeforeAck, Broken::Uncopied),
-            (Flaw::VotesTwice, Broken::TwoBranches),
-            (Flaw::RestartedVotes, Broken::TwoBranches),
-            (Flaw::TakeoverAlone, Broken::TwoBranches),
-            (Flaw::FencedIsAcked, Broken::Uncopied),
-            (Flaw::SealedGoesOn, Broken::NotInherited),
-            (Flaw::NewOwnerWithoutLog, Broken::NotInherited),
+            (Bug::CommitBeforeAck, Violation::Unreplicated),
+            (Bug::VotesTwice, Violation::TwoBranches),
+            (Bug::RestartedVotes, Violation::TwoBranches),
+            (Bug::TakeoverAlone, Violation::TwoBranches),
+            (Bug::FencedOwnerIsAcked, Violation::Unreplicated),
+            (Bug::SealedOwnerContinues, Violation::NotInherited),
+            (Bug::NewOwnerWithoutLog, Violation::NotInherited),
         ];
-        for (flaw, expected) in early {
-            let found = search(&Rules { bounds: bounds_of(flaw), flaw: Some(flaw) }, budget(1, 60));
-            let (broken, trace) = found.broken.unwrap();
-            assert_eq!(broken, expected, "{flaw:?}\n{}", steps::<Rules>(&trace));
-            assert!((2..=6).contains(&trace.len()), "{flaw:?}\n{}", steps::<Rules>(&trace));
+        for (bug, expected) in early {
+            let found = search(&Rules { bounds: bounds_of(bug), bug: Some(bug) }, budget(1, 60));
+            let (violation, trace) = found.violation.unwrap();
+            assert_eq!(violation, expected, "{bug:?}\n{}", steps::<Rules>(&trace));
+            assert!((2..=6).contains(&trace.len()), "{bug:?}\n{}", steps::<Rules>(&trace));
             assert!(steps::<Rules>(&trace).lines().all(|line| line.len() > 15), "{}", steps::<Rules>(&trace));
         }
     }
 
     #[test]
     fn a_takeover_and_a_handoff_can_be_reached() {
-        let found = search(&Rules { bounds: small(3, 2, 0), flaw: None }, budget(2, 60));
+        let found = search(&Rules { bounds: small(3, 2, 0), bug: None }, budget(2, 60));
         for (goal, reached) in Goal::ALL.iter().zip(found.goals) {
-            let expected = !matches!(goal, Goal::LetTakeOver | Goal::HandoffSurvived | Goal::NewLineage | Goal::Heal);
+            let expected =
+                !matches!(goal, Goal::WitnessTakeover | Goal::HandoffSurvived | Goal::NewLineage | Goal::Merge);
             assert_eq!(reached.is_some(), expected, "{goal:?}");
         }
     }
 
     #[test]
-    fn a_search_that_is_cut_short_says_so() {
+    fn a_search_over_budget_is_reported_as_incomplete() {
         let found =
-            search(&Rules { bounds: SEARCHES[5], flaw: None }, Budget { states: 5_000, time: Duration::from_secs(60) });
+            search(&Rules { bounds: SEARCHES[5], bug: None }, Budget { states: 5_000, time: Duration::from_secs(60) });
         assert!(!found.complete && found.states < 6_000);
-        assert!(figures(&found).ends_with("INCOMPLETE: budget exceeded"), "{}", figures(&found));
+        assert!(summary(&found).ends_with("INCOMPLETE: budget exceeded"), "{}", summary(&found));
     }
 }

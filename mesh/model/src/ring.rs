@@ -4,23 +4,23 @@
 
 use crate::{
     rules::{Bounds, Changes},
-    state::{NONE, OWNER, REPLICA, State, Triple, WITNESS},
+    state::{NONE, OWNER, REPLICA, ReplicaSet, State, WITNESS},
 };
 
 /// The replica sets that `node`, a member of `term`, may propose for the next term. A replica that `yields` cannot take
 /// over itself and proposes the witness as owner.
-pub(crate) fn wanted(state: &State, term: u8, node: u8, lets: bool, bounds: &Bounds) -> Vec<Triple> {
+pub(crate) fn proposals(state: &State, term: u8, node: u8, yields: bool, bounds: &Bounds) -> Vec<ReplicaSet> {
     let nodes = bounds.nodes;
-    let triple = state.term(term).triple;
-    let at = |seat: usize| triple[seat].map_or(NONE, |member| member.node);
+    let replica_set = state.term(term).replica_set;
+    let at = |role: usize| replica_set[role].map_or(NONE, |member| member.node);
     let (owner, replica, witness) = (at(OWNER), at(REPLICA), at(WITNESS));
     // The next node on the ring that is not in the replica set.
     let spare = (1..nodes).map(|step| (owner + step) % nodes).find(|node| ![owner, replica, witness].contains(node));
     let or = |other: u8| spare.unwrap_or(other);
-    let mut wanted = if replica == NONE {
+    let mut proposals = if replica == NONE {
         let after = |step: u8| if step < nodes { (node + step) % nodes } else { NONE };
         vec![[node, after(1), after(2)]]
-    } else if lets {
+    } else if yields {
         vec![[witness, replica, or(owner)]]
     } else if node == replica {
         vec![[replica, witness, or(owner)]]
@@ -36,12 +36,12 @@ pub(crate) fn wanted(state: &State, term: u8, node: u8, lets: bool, bounds: &Bou
             [spare.unwrap_or(NONE), owner, replica],
         ]
     };
-    wanted.retain(|nodes| nodes[OWNER] != NONE && nodes[REPLICA] != NONE);
+    proposals.retain(|nodes| nodes[OWNER] != NONE && nodes[REPLICA] != NONE);
     if bounds.changes == Changes::Failover {
-        wanted.retain(|nodes| nodes[OWNER] == node || lets);
+        proposals.retain(|nodes| nodes[OWNER] == node || yields);
     }
-    let seated = |nodes: [u8; 3]| nodes.map(|node| (node != NONE).then(|| state.member(node)));
-    wanted.into_iter().map(seated).collect()
+    let members = |nodes: [u8; 3]| nodes.map(|node| (node != NONE).then(|| state.member(node)));
+    proposals.into_iter().map(members).collect()
 }
 
 /// The possible numbers of a new term: the next number, or one above the highest term of all other lineages.

@@ -13,13 +13,13 @@ use std::{
 use crate::clock;
 
 /// A model that can be searched: its steps, its invariants and its reachability goals.
-pub(crate) trait World {
+pub(crate) trait Model {
     /// A state of the model.
     type State: Copy;
     /// A step from one state to the next.
     type Action: Copy;
     /// A violated invariant.
-    type Broken: Copy;
+    type Violation: Copy;
     /// A situation that must be reachable.
     type Goal: Copy + Debug + 'static;
     /// Every goal.
@@ -32,23 +32,23 @@ pub(crate) trait World {
     /// A hash of the state. 64 bits are enough to distinguish tens of millions of states.
     fn fingerprint(state: &Self::State) -> u64;
     /// The first invariant that `state` violates.
-    fn broken(state: &Self::State) -> Option<Self::Broken>;
+    fn violation(state: &Self::State) -> Option<Self::Violation>;
     /// Whether `action`, which led to `state`, reached `goal`.
     fn reached(goal: Self::Goal, action: Self::Action, state: &Self::State) -> bool;
 
     /// Describes the bounds of the search.
     fn title(&self) -> String;
     /// Describes a violated invariant.
-    fn sentence(broken: Self::Broken) -> &'static str;
+    fn describe_violation(broken: Self::Violation) -> &'static str;
     /// Describes a step; `state` is its result.
-    fn told(action: Self::Action, state: &Self::State) -> String;
+    fn describe_step(action: Self::Action, state: &Self::State) -> String;
 }
 
 /// A hasher that passes a fingerprint through, because it is already a hash.
 #[derive(Default)]
-struct AsIs(u64);
+struct IdentityHasher(u64);
 
-impl Hasher for AsIs {
+impl Hasher for IdentityHasher {
     fn finish(&self) -> u64 {
         self.0
     }
@@ -65,13 +65,13 @@ impl Hasher for AsIs {
 }
 
 /// Maps a state's fingerprint to that of its predecessor.
-type Seen = HashMap<u64, u64, BuildHasherDefault<AsIs>>;
+type Seen = HashMap<u64, u64, BuildHasherDefault<IdentityHasher>>;
 
 /// A sequence of steps, each with its resulting state.
-pub(crate) type Trace<W> = Vec<(<W as World>::Action, <W as World>::State)>;
+pub(crate) type Trace<W> = Vec<(<W as Model>::Action, <W as Model>::State)>;
 
 /// The result of a search.
-pub(crate) struct Found<W: World> {
+pub(crate) struct SearchResult<W: Model> {
     /// The number of distinct states visited.
     pub(crate) states: usize,
     /// The number of steps taken, including those that led to known states.
@@ -82,8 +82,8 @@ pub(crate) struct Found<W: World> {
     /// Whether every state within the bounds was visited before the budget ran out.
     pub(crate) complete: bool,
     /// The first violation, with a shortest trace to it. The search stops there.
-    pub(crate) broken: Option<(W::Broken, Trace<W>)>,
-    /// For each of [`World::GOALS`], the depth at which it was first reached.
+    pub(crate) violation: Option<(W::Violation, Trace<W>)>,
+    /// For each of [`Model::GOALS`], the depth at which it was first reached.
     pub(crate) goals: Vec<Option<u32>>,
 }
 
@@ -95,40 +95,40 @@ pub(crate) struct Budget {
 }
 
 /// Visits every reachable state of `model`, within `budget`.
-pub(crate) fn search<W: World>(world: &W, budget: Budget) -> Found<W> {
+pub(crate) fn search<W: Model>(model: &W, budget: Budget) -> SearchResult<W> {
     let start = clock::now();
-    let first = world.initial();
+    let first = model.initial();
     let mut seen = Seen::default();
     seen.insert(W::fingerprint(&first), 0);
     let (mut layer, mut next, mut steps) = (vec![first], Vec::new(), Vec::new());
-    let mut found = Found {
+    let mut found = SearchResult {
         states: 1,
         steps: 0,
         depth: 0,
         took: Duration::ZERO,
         complete: true,
-        broken: None,
+        violation: None,
         goals: vec![None; W::GOALS.len()],
     };
     while !layer.is_empty() {
         for state in &layer {
-            if out_of(budget, start, &seen) {
+            if is_over_budget(budget, start, &seen) {
                 found.complete = false;
                 break;
             }
             let from = W::fingerprint(state);
-            world.steps(state, &mut steps);
+            model.steps(state, &mut steps);
             found.steps += steps.len() as u64;
             for (action, state) in &steps {
-                let name = W::fingerprint(state);
-                if seen.contains_key(&name) {
+                let fingerprint = W::fingerprint(state);
+                if seen.contains_key(&fingerprint) {
                     continue;
                 }
-                seen.insert(name, from);
+                seen.insert(fingerprint, from);
                 note_goals(&mut found, *action, state);
-                if let Some(which) = W::broken(state) {
+                if let Some(which) = W::violation(state) {
                     found.depth += 1;
-                    found.broken = Some((which, trace(world, &seen, name)));
+                    found.violation = Some((which, trace(model, &seen, fingerprint)));
                     (found.states, found.took) = (seen.len(), start.elapsed());
                     return found;
                 }
@@ -146,11 +146,11 @@ pub(crate) fn search<W: World>(world: &W, budget: Budget) -> Found<W> {
     found
 }
 
-fn out_of(budget: Budget, start: Instant, seen: &Seen) -> bool {
+fn is_over_budget(budget: Budget, start: Instant, seen: &Seen) -> bool {
     seen.len() >= budget.states || (seen.len().is_multiple_of(64) && start.elapsed() > budget.time)
 }
 
-fn note_goals<W: World>(found: &mut Found<W>, action: W::Action, state: &W::State) {
+fn note_goals<W: Model>(found: &mut SearchResult<W>, action: W::Action, state: &W::State) {
     for (goal, reached) in W::GOALS.iter().zip(&mut found.goals) {
         if reached.is_none() && W::reached(*goal, action, state) {
             *reached = Some(found.depth + 1);
@@ -159,15 +159,17 @@ fn note_goals<W: World>(found: &mut Found<W>, action: W::Action, state: &W::Stat
 }
 
 /// Reconstructs the trace from the initial state to the state with fingerprint `last`.
-fn trace<W: World>(world: &W, seen: &Seen, last: u64) -> Trace<W> {
-    let mut names = vec![last];
-    while let Some(before) = names.last().and_then(|name| seen.get(name)).filter(|before| **before != 0) {
-        names.push(*before);
+fn trace<W: Model>(model: &W, seen: &Seen, last: u64) -> Trace<W> {
+    let mut fingerprints = vec![last];
+    while let Some(before) =
+        fingerprints.last().and_then(|fingerprint| seen.get(fingerprint)).filter(|before| **before != 0)
+    {
+        fingerprints.push(*before);
     }
-    let (mut state, mut steps, mut trace) = (world.initial(), Vec::new(), Vec::new());
-    for name in names.iter().rev().skip(1) {
-        world.steps(&state, &mut steps);
-        if let Some(step) = steps.iter().find(|(_, state)| W::fingerprint(state) == *name) {
+    let (mut state, mut steps, mut trace) = (model.initial(), Vec::new(), Vec::new());
+    for fingerprint in fingerprints.iter().rev().skip(1) {
+        model.steps(&state, &mut steps);
+        if let Some(step) = steps.iter().find(|(_, state)| W::fingerprint(state) == *fingerprint) {
             trace.push(*step);
             state = step.1;
         }

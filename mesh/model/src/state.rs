@@ -31,13 +31,13 @@ pub(crate) const REPLICA: usize = 1;
 pub(crate) const WITNESS: usize = 2;
 
 /// The owner, replica and witness of a term.
-pub(crate) type Triple = [Option<Member>; 3];
+pub(crate) type ReplicaSet = [Option<Member>; 3];
 
 /// A log entry: the message and the term in which it was appended. Its offset is its index in the log.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Frame {
     pub(crate) message: u8,
-    pub(crate) stamped: u8,
+    pub(crate) term: u8,
 }
 
 /// A slot's log, starting at its first frame.
@@ -92,7 +92,7 @@ pub(crate) struct Term {
     pub(crate) lineage: u8,
     /// The term whose members vote for this one; [`NONE`] if this term starts a lineage.
     pub(crate) parent: u8,
-    pub(crate) triple: Triple,
+    pub(crate) replica_set: ReplicaSet,
     /// Bit set of the parent's roles that voted for this term.
     pub(crate) votes: u8,
     /// The old owner stopped and handed over; `log` and `base` are the data that it sent.
@@ -108,17 +108,17 @@ pub(crate) struct Term {
     /// The replica has acked the frames from `from` up to this position.
     pub(crate) acked: u8,
     /// The owner has committed the frames up to this position.
-    pub(crate) released: u8,
+    pub(crate) committed: u8,
 }
 
 impl Term {
     /// A proposal without any votes.
-    pub(crate) fn proposed(number: u8, lineage: u8, parent: u8, triple: Triple) -> Term {
+    pub(crate) fn proposed(number: u8, lineage: u8, parent: u8, replica_set: ReplicaSet) -> Term {
         Term {
             number,
             lineage,
             parent,
-            triple,
+            replica_set,
             votes: 0,
             sealed: false,
             active: false,
@@ -126,18 +126,18 @@ impl Term {
             base: 0,
             from: 0,
             acked: 0,
-            released: 0,
+            committed: 0,
         }
     }
 
     /// The position up to which this term's owner knows that frames are committed.
-    pub(crate) fn told(&self) -> u8 {
-        self.from.max(self.released)
+    pub(crate) fn known_committed(&self) -> u8 {
+        self.from.max(self.committed)
     }
 
     /// The position up to which frames may have been committed, in this term or an earlier one.
-    pub(crate) fn shown(&self) -> u8 {
-        self.base.max(self.released)
+    pub(crate) fn maybe_committed(&self) -> u8 {
+        self.base.max(self.committed)
     }
 }
 
@@ -155,7 +155,7 @@ pub(crate) struct Held {
 impl Held {
     pub(crate) const NOTHING: Held = Held { of: NONE, len: 0, hole: NONE, end: NONE };
 
-    pub(crate) fn whole(of: u8, len: u8) -> Held {
+    pub(crate) fn prefix(of: u8, len: u8) -> Held {
         Held { of, len, hole: NONE, end: NONE }
     }
 }
@@ -172,18 +172,18 @@ pub(crate) struct Node {
     pub(crate) leading: bool,
     /// The node holds every frame committed in its lineage before its term and, as a replica, every frame it acked
     /// since.
-    pub(crate) complete: bool,
+    pub(crate) in_sync: bool,
     pub(crate) held: Held,
 }
 
 impl Node {
     /// A node that just started.
     pub(crate) const EMPTY: Node =
-        Node { generation: 0, at: NONE, voted: NONE, leading: false, complete: false, held: Held::NOTHING };
+        Node { generation: 0, at: NONE, voted: NONE, leading: false, in_sync: false, held: Held::NOTHING };
 
     /// Enters `term`, clearing the vote and the ownership of the previous term.
-    pub(crate) fn enter(&mut self, term: u8, complete: bool) {
-        (self.at, self.voted, self.leading, self.complete) = (term, NONE, false, complete);
+    pub(crate) fn enter(&mut self, term: u8, in_sync: bool) {
+        (self.at, self.voted, self.leading, self.in_sync) = (term, NONE, false, in_sync);
     }
 }
 
@@ -239,9 +239,9 @@ impl State {
     }
 
     /// The role of the current incarnation of `node` in `term`, if it has one.
-    pub(crate) fn seat(&self, term: u8, node: u8) -> Option<usize> {
+    pub(crate) fn role(&self, term: u8, node: u8) -> Option<usize> {
         let member = self.member(node);
-        self.term(term).triple.iter().position(|seat| *seat == Some(member))
+        self.term(term).replica_set.iter().position(|role| *role == Some(member))
     }
 
     pub(crate) fn member(&self, node: u8) -> Member {
@@ -250,8 +250,8 @@ impl State {
 
     /// The votes needed to succeed `term`: two, or one if the term has a single member.
     pub(crate) fn quorum(&self, term: u8) -> u32 {
-        let seats = self.term(term).triple.iter().flatten().count();
-        if seats == 1 { 1 } else { 2 }
+        let members = self.term(term).replica_set.iter().flatten().count();
+        if members == 1 { 1 } else { 2 }
     }
 
     /// Whether the term has been elected, as opposed to only proposed.
@@ -275,18 +275,19 @@ impl State {
     }
 
     /// Erases data that no node can observe any more, so that equivalent states get the same fingerprint.
-    pub(crate) fn settle(&mut self) {
+    pub(crate) fn normalize(&mut self) {
         for index in 0..self.count {
             let term = *self.term(index);
             let led = self.nodes.iter().any(|node| node.at == index && node.leading);
-            let heard = (0..NODES).any(|node| self.node(node).at == index && self.seat(index, node) == Some(REPLICA));
+            let has_replica =
+                (0..NODES).any(|node| self.node(node).at == index && self.role(index, node) == Some(REPLICA));
             if term.active && !led {
                 self.term_mut(index).acked = 0;
-                if !heard {
+                if !has_replica {
                     let held = self.nodes.iter().filter(|node| node.held.of == index).map(|node| node.held.len).max();
                     let lineage = self.terms().iter().filter(|other| other.lineage == term.lineage);
-                    let shown = lineage.map(Term::shown).max();
-                    let len = held.max(shown).unwrap_or(0);
+                    let committed = lineage.map(Term::maybe_committed).max();
+                    let len = held.max(committed).unwrap_or(0);
                     self.term_mut(index).log = term.log.truncated(len);
                 }
             }
@@ -302,13 +303,13 @@ impl State {
         let Term { parent, votes, .. } = *self.term(term);
         let open = |node: u8| {
             let Node { at, voted, .. } = *self.node(node);
-            let seat = self.seat(parent, node);
+            let role = self.role(parent, node);
             let may = if at == parent {
                 voted == NONE
             } else {
                 at == NONE || self.term(at).number < self.term(parent).number
             };
-            may && seat.is_some_and(|seat| votes & (1 << seat) == 0)
+            may && role.is_some_and(|role| votes & (1 << role) == 0)
         };
         (0..NODES).any(open)
     }
@@ -318,16 +319,16 @@ impl State {
         let mut bytes = Vec::with_capacity(256);
         bytes.extend([self.published, self.crashes, self.forks]);
         for node in &self.nodes {
-            let flags = u8::from(node.leading) | u8::from(node.complete) << 1;
+            let flags = u8::from(node.leading) | u8::from(node.in_sync) << 1;
             bytes.extend([flags | node.generation << 2, node.at, node.voted]);
             bytes.extend([node.held.of, node.held.len, node.held.hole, node.held.end]);
         }
         for term in self.terms() {
             let flags = u8::from(term.active) | u8::from(term.sealed) << 1;
             bytes.extend([term.number, term.lineage, term.parent, term.votes, flags]);
-            bytes.extend([term.base, term.from, term.acked, term.released, term.log.len]);
-            bytes.extend(term.triple.map(|seat| seat.map_or(NONE, |member| member.node << 4 | member.generation)));
-            bytes.extend(term.log.frames().iter().map(|frame| frame.message << 4 | frame.stamped));
+            bytes.extend([term.base, term.from, term.acked, term.committed, term.log.len]);
+            bytes.extend(term.replica_set.map(|role| role.map_or(NONE, |member| member.node << 4 | member.generation)));
+            bytes.extend(term.log.frames().iter().map(|frame| frame.message << 4 | frame.term));
         }
         xxhash_rust::xxh3::xxh3_64(&bytes)
     }

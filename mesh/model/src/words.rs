@@ -3,9 +3,9 @@
 //! Nodes are letters, and each apostrophe after a letter marks a restart.
 
 use crate::{
-    promise::Broken,
+    promise::Violation,
     rules::{Action, Bounds, Changes, Source},
-    state::{Member, State, Triple},
+    state::{Member, ReplicaSet, State},
 };
 
 /// Describes the bounds of a search.
@@ -19,13 +19,13 @@ pub(crate) fn title(bounds: &Bounds) -> String {
 }
 
 /// Describes a violated invariant.
-pub(crate) fn sentence(broken: Broken) -> &'static str {
-    match broken {
-        Broken::TwoFrames => "two frames were committed at the same lineage and offset",
-        Broken::NotInherited => "a later owner in the lineage lacks a committed frame",
-        Broken::TwoBranches => "two terms were elected as successors of the same term",
-        Broken::Uncopied => "a frame was first committed while the replica lacked it",
-        Broken::Lost => "a frame that two nodes held is lost",
+pub(crate) fn violation(violated: Violation) -> &'static str {
+    match violated {
+        Violation::TwoFrames => "two frames were committed at the same lineage and offset",
+        Violation::NotInherited => "a later owner in the lineage lacks a committed frame",
+        Violation::TwoBranches => "two terms were elected as successors of the same term",
+        Violation::Unreplicated => "a frame was first committed while the replica lacked it",
+        Violation::Lost => "a frame that two nodes held is lost",
     }
 }
 
@@ -34,32 +34,37 @@ pub(crate) fn name(node: u8) -> char {
     char::from(b'A' + node)
 }
 
-fn seats(triple: &Triple) -> String {
-    let seat = |member: &Option<Member>| {
+fn members(replica_set: &ReplicaSet) -> String {
+    let label = |member: &Option<Member>| {
         member.map_or_else(
             || "-".to_owned(),
             |member| format!("{}{}", name(member.node), "'".repeat(usize::from(member.generation))),
         )
     };
-    triple.iter().map(seat).collect::<Vec<_>>().join(" ")
+    replica_set.iter().map(label).collect::<Vec<_>>().join(" ")
 }
 
 /// Describes a step; `state` is its result.
-pub(crate) fn told(action: Action, state: &State) -> String {
+pub(crate) fn step(action: Action, state: &State) -> String {
     let at = |node: u8| state.node(node).at;
     match action {
-        Action::Stamp { node, message } => format!("{} appends message {message} in term {}", name(node), at(node)),
+        Action::Append { node, message } => format!("{} appends message {message} in term {}", name(node), at(node)),
         Action::Receive { node, term } => {
             let acked = state.term(term).acked;
             format!("{} receives from the owner of term {term} and acks {acked}", name(node))
         }
-        Action::Release { node } => {
-            format!("{} commits frame {} of term {}", name(node), state.term(at(node)).released, at(node))
+        Action::Commit { node } => {
+            format!("{} commits frame {} of term {}", name(node), state.term(at(node)).committed, at(node))
         }
         Action::Propose { node, term } => {
             let Some(proposal) = state.terms().get(usize::from(term)) else { return String::new() };
             let verb = if proposal.sealed { "stops and hands over" } else { "proposes" };
-            format!("{} {verb}: term {term} ({}) after term {}", name(node), seats(&proposal.triple), proposal.parent)
+            format!(
+                "{} {verb}: term {term} ({}) after term {}",
+                name(node),
+                members(&proposal.replica_set),
+                proposal.parent
+            )
         }
         Action::Vote { node, term } => format!("{} votes for term {term} and enters it", name(node)),
         Action::Enter { node, term } => format!("{} learns of term {term} and enters it", name(node)),
@@ -71,7 +76,7 @@ pub(crate) fn told(action: Action, state: &State) -> String {
             };
             format!("{} begins term {} with {log}", name(node), at(node))
         }
-        Action::Fill { node, from } => format!("{} backfills its missing range from {}", name(node), name(from)),
+        Action::Backfill { node, from } => format!("{} backfills its missing range from {}", name(node), name(from)),
         Action::Crash { node } => format!("{} crashes and restarts empty as {}'", name(node), name(node)),
         Action::Fork { node } => format!("{} starts a new lineage alone in term {}", name(node), at(node)),
     }

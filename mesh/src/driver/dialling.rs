@@ -16,8 +16,8 @@ use tokio_util::task::TaskTracker;
 use super::{Input, dial};
 use crate::{
     Config, NodeId, clock,
-    endpoint::Gate,
-    greeting::{Target, Way},
+    endpoint::Transport,
+    greeting::{Direction, Target},
     handle::{Shared, count},
     link::{Context, Link},
     peers::Peers,
@@ -26,33 +26,33 @@ use crate::{
 };
 
 /// Dials peers and seeds when their schedules are due.
-pub(super) struct Dialling {
-    pub(super) gate: Gate,
+pub(super) struct Dialler {
+    pub(super) transport: Transport,
     pub(super) peers: Peers,
     pub(super) seeds: Seeds,
     shared: Arc<Shared>,
     inputs: mpsc::Sender<Input>,
     tracker: TaskTracker,
-    limit: Duration,
+    timeout: Duration,
 }
 
-impl Dialling {
+impl Dialler {
     /// Creates a dialler that knows only the seeds. `own_addresses` are the known addresses of this node.
     pub(super) fn new<H>(
         config: &Config,
-        gate: Gate,
+        transport: Transport,
         context: &Context<H>,
-        ourselves: [SocketAddr; 2],
+        own_addresses: [SocketAddr; 2],
         mut rng: SplitMix,
-    ) -> Dialling {
-        Dialling {
-            gate,
+    ) -> Dialler {
+        Dialler {
+            transport,
             peers: Peers::new(config.node, &config.timings, rng.next()),
-            seeds: Seeds::new(config.seeds.clone(), &config.timings, ourselves, rng.next(), clock::now()),
+            seeds: Seeds::new(config.seeds.clone(), &config.timings, own_addresses, rng.next(), clock::now()),
             shared: context.shared.clone(),
             inputs: context.inputs.clone(),
             tracker: context.tracker.clone(),
-            limit: config.timings.dial_timeout,
+            timeout: config.timings.dial_timeout,
         }
     }
 
@@ -94,15 +94,15 @@ impl Dialling {
     }
 
     /// Records that a connection attempt has ended, successfully or not.
-    pub(super) fn handle_dialled(&mut self, way: Way) {
-        if let Some(target) = way.target() {
+    pub(super) fn handle_dialled(&mut self, direction: Direction) {
+        if let Some(target) = direction.target() {
             self.seeds.handle_dialled(target.addr);
         }
     }
 
     /// Schedules a retry if the failed connection was dialled to a known node.
-    pub(super) fn handle_failed(&mut self, way: Way, now: Instant) {
-        if let Some(node) = way.target().and_then(|target| target.node) {
+    pub(super) fn handle_failed(&mut self, direction: Direction, now: Instant) {
+        if let Some(node) = direction.target().and_then(|target| target.node) {
             self.peers.handle_dial_failed(node, now);
         }
     }
@@ -110,10 +110,10 @@ impl Dialling {
     fn dial(&self, node: Option<NodeId>, addr: SocketAddr) {
         count(&self.shared.counters.dials);
         let dial = dial(
-            self.gate.endpoint().clone(),
+            self.transport.endpoint().clone(),
             Target { node, addr },
-            self.shared.speaker(),
-            self.limit,
+            self.shared.local_node(),
+            self.timeout,
             self.inputs.clone(),
         );
         self.tracker.spawn(dial);

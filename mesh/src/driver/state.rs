@@ -16,29 +16,29 @@ use bytes::Bytes;
 use quinn::ConnectionError;
 use tokio::sync::oneshot;
 
-use super::{Input, dialling::Dialling};
+use super::{Input, dialling::Dialler};
 use crate::{
     ClusterKeys, Config, Event, Handler, NodeId, RefusalReason, RotateError, RunError,
     close::{CloseCode, Failure, FailureKind, close},
-    endpoint::Gate,
-    greeting::{Greeted, Way, superseded, twin},
+    endpoint::Transport,
+    greeting::{Authenticated, Direction, superseded, twin},
     handle::count,
     link::{self, Context, Link},
     membership::{Identity, Membership, Output},
-    peers::{Verdict, judge},
-    refusals::Told,
+    peers::{Verdict, decide},
+    refusals::FailureLog,
     rng::SplitMix,
 };
 
 /// The mutable state of the event loop.
 pub(super) struct State<H> {
     config: Config,
-    dialling: Dialling,
+    dialler: Dialler,
     context: Context<H>,
     membership: Membership,
     links: BTreeMap<NodeId, Arc<Link>>,
     leaving: Option<Leaving>,
-    told: Told,
+    failures: FailureLog,
 }
 
 /// The state after this node has announced that it leaves.
@@ -51,17 +51,17 @@ struct Leaving {
 impl<H: Handler> State<H> {
     pub(super) fn new(
         config: Config,
-        gate: Gate,
+        transport: Transport,
         context: Context<H>,
         membership: Membership,
         rng: SplitMix,
     ) -> State<H> {
-        let ourselves = [context.shared.address, membership.identity().addr];
+        let own_addresses = [context.shared.address, membership.identity().addr];
         State {
-            dialling: Dialling::new(&config, gate, &context, ourselves, rng),
+            dialler: Dialler::new(&config, transport, &context, own_addresses, rng),
             links: BTreeMap::new(),
             leaving: None,
-            told: Told::default(),
+            failures: FailureLog::default(),
             config,
             context,
             membership,
@@ -79,7 +79,7 @@ impl<H: Handler> State<H> {
         let mut due = self.membership.poll_timeout();
         match &self.leaving {
             Some(leaving) => due = leaving.close_at.map_or(due, |at| due.min(at)),
-            None => due = due.min(self.dialling.perform(now)),
+            None => due = due.min(self.dialler.perform(now)),
         }
         Ok(due)
     }
@@ -96,15 +96,19 @@ impl<H: Handler> State<H> {
                     self.stop("leaving");
                 }
             }
-            None => self.dialling.handle_timeout(self.links.is_empty(), now),
+            None => self.dialler.handle_timeout(self.links.is_empty(), now),
         }
     }
 
     pub(super) fn handle_input(&mut self, input: Input, now: Instant) -> Result<(), RunError> {
         match input {
-            Input::Greeted { greeted, way } => self.handle_greeted(greeted, way, now),
-            Input::Asked { greeted, way, earlier, answers } => self.handle_asked(greeted, way, &earlier, answers, now),
-            Input::Failed { failure, way } => return self.handle_failed(failure, way, now),
+            Input::Authenticated { peer: authenticated, direction } => {
+                self.handle_authenticated(authenticated, direction, now)
+            }
+            Input::TwinProbed { peer: authenticated, direction, earlier, alive } => {
+                self.handle_twin_probed(authenticated, direction, &earlier, alive, now)
+            }
+            Input::Failed { failure, direction } => return self.handle_failed(failure, direction, now),
             Input::Closed { link, error } => return self.handle_ended(&link, error, now),
             Input::Packet(packet) => {
                 count(&self.context.shared.counters.gossip_received);
@@ -112,8 +116,8 @@ impl<H: Handler> State<H> {
                     self.refuse_gossip(&error);
                 }
             }
-            Input::Roster { body, answer } => self.handle_roster(body, answer, now),
-            Input::Seeds(found) => self.dialling.handle_seeds(found, &self.links),
+            Input::Roster { body, reply } => self.handle_roster(body, reply, now),
+            Input::Seeds(found) => self.dialler.handle_seeds(found, &self.links),
             Input::Drain => self.membership.handle_drain(now),
             Input::Leave(done) => self.handle_leave(done, now),
             Input::Rotate { keys, done } => self.handle_rotate(&keys, done, now),
@@ -127,10 +131,10 @@ impl<H: Handler> State<H> {
         self.publish_links();
         for link in links.into_values() {
             close(&link.connection, CloseCode::Leaving, reason);
-            self.tell_down(&link, reason.to_owned());
+            self.notify_link_down(&link, reason.to_owned());
         }
         if reason == "stopping" {
-            self.dialling.gate.endpoint().close(CloseCode::Leaving.code(), reason.as_bytes());
+            self.dialler.transport.endpoint().close(CloseCode::Leaving.code(), reason.as_bytes());
         }
         for done in self.leaving.iter_mut().flat_map(|leaving| leaving.waiting.drain(..)) {
             // The caller may have stopped waiting.
@@ -164,12 +168,12 @@ impl<H: Handler> State<H> {
             let (peer, alive) = (member.id(), member.state() != foca::State::Down);
             let link = self.links.get(&peer.node).filter(|link| link.peer.generation < peer.generation);
             outdated.extend(link.cloned());
-            self.dialling.peers.handle_member(peer.node, peer.generation, peer.addr, alive, now);
+            self.dialler.peers.handle_member(peer.node, peer.generation, peer.addr, alive, now);
         }
         for link in outdated {
             let later = self.membership.peers().find(|member| member.id().node == link.node());
-            let words = later.map(|later| superseded(later.id(), &link.peer)).unwrap_or_default();
-            close(&link.connection, CloseCode::Replaced, &words);
+            let reason = later.map(|later| superseded(later.id(), &link.peer)).unwrap_or_default();
+            close(&link.connection, CloseCode::Replaced, &reason);
             self.handle_closed(&link, "replaced by a later process", now);
         }
     }
@@ -181,7 +185,7 @@ impl<H: Handler> State<H> {
             return;
         }
         count(&self.context.shared.counters.gossip_unsent);
-        self.dialling.handle_wanted(to.node, now);
+        self.dialler.handle_wanted(to.node, now);
     }
 
     fn push_pull(&self, with: NodeId) {
@@ -191,12 +195,12 @@ impl<H: Handler> State<H> {
         self.context.tracker.spawn(link::push_pull(inputs, link.clone(), self.membership.roster(), limit));
     }
 
-    fn handle_roster(&mut self, body: Bytes, answer: Option<oneshot::Sender<Bytes>>, now: Instant) {
+    fn handle_roster(&mut self, body: Bytes, reply: Option<oneshot::Sender<Bytes>>, now: Instant) {
         if let Err(error) = self.membership.handle_roster(body, now) {
             self.refuse_gossip(&error);
-        } else if let Some(answer) = answer {
+        } else if let Some(reply) = reply {
             // The link may have broken meanwhile.
-            let _ = answer.send(self.membership.roster());
+            let _ = reply.send(self.membership.roster());
         }
     }
 
@@ -206,9 +210,9 @@ impl<H: Handler> State<H> {
         tracing::debug!(%error, "malformed gossip");
     }
 
-    fn handle_greeted(&mut self, greeted: Box<Greeted>, way: Way, now: Instant) {
-        self.dialling.handle_dialled(way);
-        let peer = &greeted.hello.identity;
+    fn handle_authenticated(&mut self, authenticated: Box<Authenticated>, direction: Direction, now: Instant) {
+        self.dialler.handle_dialled(direction);
+        let peer = &authenticated.hello.identity;
         let linked = self.links.get(&peer.node);
         let known = self.membership.peers().map(foca::Member::id).find(|known| known.node == peer.node);
         let latest = linked.map(|link| &link.peer).into_iter().chain(known).max_by_key(|known| known.generation);
@@ -216,50 +220,70 @@ impl<H: Handler> State<H> {
         let verdict = match self.leaving {
             Some(_) => Verdict::Close(CloseCode::Leaving),
             // The handshake may have completed just before a key rotation.
-            None if !self.dialling.gate.accepts(&greeted.connection) => Verdict::Close(CloseCode::Rekeyed),
-            None => judge(self.config.node < peer.node, generations.0, generations.1, peer.generation),
+            None if !self.dialler.transport.accepts(&authenticated.connection) => Verdict::Close(CloseCode::Rekeyed),
+            None => decide(self.config.node < peer.node, generations.0, generations.1, peer.generation),
         };
         match (verdict, latest, linked) {
             (Verdict::Close(code @ CloseCode::Superseded), Some(later), _) => {
-                let words = superseded(later, peer);
-                self.turn_away(&greeted, way, code, &words, now);
+                let reason = superseded(later, peer);
+                self.reject(&authenticated, direction, code, &reason, now);
             }
-            (Verdict::Close(code), _, _) => self.turn_away(&greeted, way, code, &format!("{code:?}"), now),
-            (Verdict::Ask, _, Some(earlier)) => {
+            (Verdict::Close(code), _, _) => self.reject(&authenticated, direction, code, &format!("{code:?}"), now),
+            (Verdict::ProbeEarlier, _, Some(earlier)) => {
                 let (inputs, roster) = (self.context.inputs.clone(), self.membership.roster());
-                self.context.tracker.spawn(link::ask_earlier(inputs, earlier.clone(), roster, greeted, way));
+                self.context.tracker.spawn(link::probe_earlier(
+                    inputs,
+                    earlier.clone(),
+                    roster,
+                    authenticated,
+                    direction,
+                ));
             }
-            (Verdict::Link | Verdict::Ask, _, _) => self.link(*greeted, now),
+            (Verdict::Link | Verdict::ProbeEarlier, _, _) => self.link(*authenticated, now),
         }
     }
 
     /// Handles the probe of a linked node's earlier incarnation, started because a later one connected.
-    fn handle_asked(&mut self, greeted: Box<Greeted>, way: Way, earlier: &Arc<Link>, answers: bool, now: Instant) {
+    fn handle_twin_probed(
+        &mut self,
+        authenticated: Box<Authenticated>,
+        direction: Direction,
+        earlier: &Arc<Link>,
+        alive: bool,
+        now: Instant,
+    ) {
         let linked = self.links.get(&earlier.node()).is_some_and(|current| Arc::ptr_eq(current, earlier));
-        if answers && linked {
-            let words = twin(&earlier.peer, &greeted.hello.identity);
-            tracing::error!("{words}");
-            return self.turn_away(&greeted, way, CloseCode::Twin, &words, now);
+        if alive && linked {
+            let reason = twin(&earlier.peer, &authenticated.hello.identity);
+            tracing::error!("{reason}");
+            return self.reject(&authenticated, direction, CloseCode::Twin, &reason, now);
         }
         if linked {
-            close(&earlier.connection, CloseCode::Replaced, &superseded(&greeted.hello.identity, &earlier.peer));
+            close(&earlier.connection, CloseCode::Replaced, &superseded(&authenticated.hello.identity, &earlier.peer));
             self.handle_closed(earlier, "replaced by a later process", now);
         }
-        self.handle_greeted(greeted, way, now);
+        self.handle_authenticated(authenticated, direction, now);
     }
 
-    fn turn_away(&mut self, greeted: &Greeted, way: Way, code: CloseCode, words: &str, now: Instant) {
-        close(&greeted.connection, code, words);
-        if let Some(reason) = Failure::ours(code, words).refusal {
+    fn reject(
+        &mut self,
+        authenticated: &Authenticated,
+        direction: Direction,
+        code: CloseCode,
+        words: &str,
+        now: Instant,
+    ) {
+        close(&authenticated.connection, code, words);
+        if let Some(reason) = Failure::closed_locally(code, words).refusal {
             self.context.shared.refusals.count(reason);
         }
-        self.dialling.handle_failed(way, now);
+        self.dialler.handle_failed(direction, now);
     }
 
     /// Makes the connection the link to its node.
-    fn link(&mut self, greeted: Greeted, now: Instant) {
-        let you = greeted.hello.you;
-        let (connection, mut peer, control) = link::split(greeted);
+    fn link(&mut self, authenticated: Authenticated, now: Instant) {
+        let observed = authenticated.hello.observed;
+        let (connection, mut peer, control) = link::split(authenticated);
         let remote = connection.remote_address().ip().to_canonical();
         if peer.addr.ip().is_loopback() && !remote.is_loopback() {
             // The peer does not know its external address yet, so use the observed one.
@@ -269,11 +293,11 @@ impl<H: Handler> State<H> {
         if let Some(old) = self.links.remove(&peer.node) {
             // The old link is to the same incarnation: the lower ordinal has chosen the new connection.
             close(&old.connection, CloseCode::Duplicate, "replaced");
-            self.tell_down(&old, "replaced by a new connection".to_owned());
+            self.notify_link_down(&old, "replaced by a new connection".to_owned());
         }
-        self.learn_address(you, now);
-        self.dialling.peers.handle_member(peer.node, peer.generation, peer.addr, true, now);
-        self.dialling.peers.handle_link_up(peer.node);
+        self.learn_address(observed, now);
+        self.dialler.peers.handle_member(peer.node, peer.generation, peer.addr, true, now);
+        self.dialler.peers.handle_link_up(peer.node);
         let (link, waiting) = Link::new(peer.clone(), connection);
         self.links.insert(peer.node, link.clone());
         self.publish_links();
@@ -284,18 +308,18 @@ impl<H: Handler> State<H> {
         self.membership.handle_link_up(peer, now);
     }
 
-    fn handle_failed(&mut self, failure: Failure, way: Way, now: Instant) -> Result<(), RunError> {
+    fn handle_failed(&mut self, failure: Failure, direction: Direction, now: Instant) -> Result<(), RunError> {
         let counters = &self.context.shared.counters;
-        count(if way.target().is_some() { &counters.dials_failed } else { &counters.accepts_failed });
-        self.told.tell(&failure, way, now);
-        self.dialling.handle_dialled(way);
+        count(if direction.target().is_some() { &counters.dials_failed } else { &counters.accepts_failed });
+        self.failures.log(&failure, direction, now);
+        self.dialler.handle_dialled(direction);
         if failure.kind == FailureKind::Ourselves
-            && let Some(target) = way.target()
+            && let Some(target) = direction.target()
         {
-            self.dialling.seeds.handle_ourselves(target.addr);
+            self.dialler.seeds.handle_own_address(target.addr);
         }
-        self.dialling.handle_failed(way, now);
-        self.survives(failure)
+        self.dialler.handle_failed(direction, now);
+        self.check_failure(failure)
     }
 
     /// Handles the end of a link's connection, whether it was closed by either side or lost.
@@ -306,15 +330,15 @@ impl<H: Handler> State<H> {
             return Ok(());
         }
         // A timeout is not counted as a refusal.
-        let late = matches!(error, ConnectionError::TimedOut);
+        let timed_out = matches!(error, ConnectionError::TimedOut);
         let mut failure = Failure::from(error);
-        failure.refusal.take_if(|_| late);
+        failure.refusal.take_if(|_| timed_out);
         self.handle_closed(link, &failure.reason, now);
-        self.survives(failure)
+        self.check_failure(failure)
     }
 
     /// Counts the failure's refusal, if any, and returns an error if another process holds this node's ordinal.
-    fn survives(&self, failure: Failure) -> Result<(), RunError> {
+    fn check_failure(&self, failure: Failure) -> Result<(), RunError> {
         if let Some(reason) = failure.refusal {
             self.context.shared.refusals.count(reason);
         }
@@ -322,7 +346,7 @@ impl<H: Handler> State<H> {
         match failure.kind {
             FailureKind::Superseded => Err(RunError::Superseded { node, reason }),
             FailureKind::Twin => Err(RunError::Twin { node, reason }),
-            FailureKind::Silent
+            FailureKind::Unreachable
             | FailureKind::Handshake
             | FailureKind::Refused
             | FailureKind::Duplicate
@@ -331,11 +355,11 @@ impl<H: Handler> State<H> {
     }
 
     fn handle_rotate(&mut self, keys: &ClusterKeys, done: oneshot::Sender<Result<(), RotateError>>, now: Instant) {
-        let rotated = self.dialling.gate.rotate(keys).map_err(RotateError::Certificate);
+        let rotated = self.dialler.transport.rotate(keys).map_err(RotateError::Certificate);
         if rotated.is_ok() {
             let names: Vec<_> = keys.iter().map(crate::ClusterKey::name).collect();
             tracing::info!(keys = ?names, "cluster keys changed");
-            let old = self.links.values().filter(|link| !self.dialling.gate.accepts(&link.connection));
+            let old = self.links.values().filter(|link| !self.dialler.transport.accepts(&link.connection));
             for link in old.cloned().collect::<Vec<_>>() {
                 const REASON: &str = "the cluster key it came with is not accepted any more";
                 close(&link.connection, CloseCode::Rekeyed, REASON);
@@ -353,14 +377,14 @@ impl<H: Handler> State<H> {
         }
         self.links.remove(&node);
         self.publish_links();
-        self.dialling.peers.handle_link_down(node, now);
+        self.dialler.peers.handle_link_down(node, now);
         if self.links.is_empty() {
-            self.dialling.seeds.handle_alone(now);
+            self.dialler.seeds.handle_alone(now);
         }
-        self.tell_down(link, reason.to_owned());
+        self.notify_link_down(link, reason.to_owned());
     }
 
-    fn tell_down(&self, link: &Link, reason: String) {
+    fn notify_link_down(&self, link: &Link, reason: String) {
         link.end();
         count(&self.context.shared.counters.links_down);
         let (node, generation) = (link.node(), link.peer.generation);
@@ -382,13 +406,13 @@ impl<H: Handler> State<H> {
     }
 
     /// Adopts the address that a peer on another machine observes, if none was configured.
-    fn learn_address(&mut self, you: SocketAddr, now: Instant) {
+    fn learn_address(&mut self, observed: SocketAddr, now: Instant) {
         let guessed = self.config.advertise.is_none() && self.config.listen.ip().is_unspecified();
         let local = self.membership.identity().addr.ip().is_loopback();
-        if guessed && local && !you.ip().is_loopback() {
-            tracing::info!(address = %you.ip(), "advertising the address that peers observe");
-            self.membership.handle_address(you.ip(), now);
-            self.dialling.seeds.handle_ourselves(self.membership.identity().addr);
+        if guessed && local && !observed.ip().is_loopback() {
+            tracing::info!(address = %observed.ip(), "advertising the address that peers observe");
+            self.membership.handle_address(observed.ip(), now);
+            self.dialler.seeds.handle_own_address(self.membership.identity().addr);
         }
     }
 

@@ -15,9 +15,9 @@ use crate::{
     },
 };
 
-struct Silent;
+struct NoopHandler;
 
-impl Handler for Silent {
+impl Handler for NoopHandler {
     fn handle(&self, _event: Event) {}
 
     fn ready(&self, _lane: u8) -> impl Future<Output = ()> + Send {
@@ -48,20 +48,20 @@ impl Case {
     async fn new() -> Case {
         let driver = bind(config(5)).unwrap();
         let (mesh, stop) = (driver.handle(), CancellationToken::new());
-        TaskTracker::new().spawn(driver.run(Silent, stop.clone()));
-        let endpoint = endpoint::bind(&config(9)).unwrap().gate.endpoint().clone();
+        TaskTracker::new().spawn(driver.run(NoopHandler, stop.clone()));
+        let endpoint = endpoint::bind(&config(9)).unwrap().transport.endpoint().clone();
         let connection = endpoint.connect(mesh.address(), "5.starling").unwrap().await.unwrap();
         Case { mesh, connection, _endpoint: endpoint, stop }
     }
 
     /// Sends a hello as `node` and returns the control stream.
-    async fn greet(&self, node: u16) -> SendStream {
+    async fn send_hello(&self, node: u16) -> SendStream {
         let hello = Hello::new(identity(node), self.mesh.address()).encode();
-        self.say(&frame(Kind::Hello, &hello)).await
+        self.send(&frame(Kind::Hello, &hello)).await
     }
 
     /// Opens a stream and writes these bytes.
-    async fn say(&self, bytes: &[u8]) -> SendStream {
+    async fn send(&self, bytes: &[u8]) -> SendStream {
         let mut stream = self.connection.open_uni().await.unwrap();
         stream.write_all(bytes).await.unwrap();
         stream
@@ -95,7 +95,7 @@ fn claim(kind: Kind, len: usize) -> BytesMut {
 }
 
 #[tokio::test]
-async fn a_hello_that_is_none_closes_the_connection() {
+async fn an_invalid_hello_closes_the_connection() {
     for bytes in [
         &b"GET / HTTP/1.1\r\n\r\n"[..],
         &claim(Kind::Hello, 0xffff_ffff),
@@ -104,24 +104,24 @@ async fn a_hello_that_is_none_closes_the_connection() {
         &frame(Kind::Application, b"too early"),
     ] {
         let case = Case::new().await;
-        let _stream = case.say(bytes).await;
+        let _stream = case.send(bytes).await;
         assert_eq!(case.closed().await, code(CloseCode::Malformed), "{bytes:?}");
     }
 }
 
 #[tokio::test]
-async fn a_peer_that_says_nothing_is_closed_after_the_greeting_time() {
+async fn a_silent_peer_is_closed_after_the_handshake_timeout() {
     let case = Case::new().await;
     assert_eq!(case.closed().await, code(CloseCode::Malformed));
     let case = Case::new().await;
-    let _stream = case.say(&claim(Kind::Hello, 100)).await;
+    let _stream = case.send(&claim(Kind::Hello, 100)).await;
     assert_eq!(case.closed().await, code(CloseCode::Malformed));
 }
 
 #[tokio::test]
 async fn a_hello_for_another_node_than_the_certificate_is_refused() {
     let case = Case::new().await;
-    let _stream = case.greet(4).await;
+    let _stream = case.send_hello(4).await;
     assert_eq!(case.closed().await, code(CloseCode::WrongIdentity));
 }
 
@@ -129,12 +129,12 @@ async fn a_hello_for_another_node_than_the_certificate_is_refused() {
 async fn another_number_of_slots_is_refused_with_a_code_of_its_own() {
     let case = Case::new().await;
     let hello = Hello { slots: 1024, ..Hello::new(identity(9), case.mesh.address()) };
-    let _stream = case.say(&frame(Kind::Hello, &hello.encode())).await;
+    let _stream = case.send(&frame(Kind::Hello, &hello.encode())).await;
     assert_eq!(case.closed().await, code(CloseCode::Incompatible));
 }
 
 #[tokio::test]
-async fn bytes_that_are_no_frames_of_ours_close_the_link() {
+async fn invalid_frames_close_the_link() {
     let lane = |body: &[u8]| [&frame(Kind::Lane, &[0])[..], body].concat();
     for bytes in [
         frame(Kind::Lane, &[LANES_BEYOND]).to_vec(),
@@ -146,9 +146,9 @@ async fn bytes_that_are_no_frames_of_ours_close_the_link() {
         lane(b"\0\0\0\0\x10\x09\0\0"),
     ] {
         let case = Case::new().await;
-        let _control = case.greet(9).await;
+        let _control = case.send_hello(9).await;
         case.linked(9).await;
-        let _stream = case.say(&bytes).await;
+        let _stream = case.send(&bytes).await;
         assert_eq!(case.closed().await, code(CloseCode::Malformed), "{bytes:?}");
     }
 }
@@ -158,20 +158,20 @@ const LANES_BEYOND: u8 = crate::LANES;
 #[tokio::test]
 async fn a_lane_opened_twice_closes_the_link() {
     let case = Case::new().await;
-    let _control = case.greet(9).await;
+    let _control = case.send_hello(9).await;
     case.linked(9).await;
-    let _first = case.say(&frame(Kind::Lane, &[1])).await;
-    let _second = case.say(&frame(Kind::Lane, &[1])).await;
+    let _first = case.send(&frame(Kind::Lane, &[1])).await;
+    let _second = case.send(&frame(Kind::Lane, &[1])).await;
     assert_eq!(case.closed().await, code(CloseCode::Malformed));
 }
 
 #[tokio::test]
-async fn gossip_that_is_none_is_counted_and_harms_nobody() {
+async fn malformed_gossip_is_counted_and_keeps_the_link() {
     let case = Case::new().await;
-    let _control = case.greet(9).await;
+    let _control = case.send_hello(9).await;
     case.linked(9).await;
     case.connection.send_datagram(Bytes::from_static(b"no gossip")).unwrap();
-    let mut stream = case.say(&frame(Kind::Gossip, b"no gossip either")).await;
+    let mut stream = case.send(&frame(Kind::Gossip, b"no gossip either")).await;
     stream.finish().unwrap();
     let (mut send, mut recv) = case.connection.open_bi().await.unwrap();
     send.write_all(&frame(Kind::PushPull, b"\xff\xff no roster")).await.unwrap();
@@ -185,22 +185,22 @@ async fn gossip_that_is_none_is_counted_and_harms_nobody() {
 }
 
 #[tokio::test]
-async fn a_question_beyond_the_limit_is_refused() {
+async fn an_oversized_request_is_refused() {
     let case = Case::new().await;
-    let _control = case.greet(9).await;
+    let _control = case.send_hello(9).await;
     case.linked(9).await;
     let (mut send, mut recv) = case.connection.open_bi().await.unwrap();
-    let question = frame(Kind::Request, &vec![0; crate::MAX_REQUEST + 100]);
+    let request = frame(Kind::Request, &vec![0; crate::MAX_REQUEST + 100]);
     // The driver may stop reading before all of it went out.
-    let _ = send.write_all(&question).await;
+    let _ = send.write_all(&request).await;
     assert_eq!(recv.read_to_end(100).await.unwrap(), frame(Kind::Refused, &[]));
     case.stop.cancel();
 }
 
 #[tokio::test]
-async fn an_earlier_process_of_a_linked_node_is_told_that_it_is_superseded() {
+async fn an_earlier_incarnation_of_a_linked_node_is_closed_as_superseded() {
     let case = Case::new().await;
-    let _control = case.greet(9).await;
+    let _control = case.send_hello(9).await;
     case.linked(9).await;
     let earlier = Identity { generation: 0, ..identity(9) };
     let connection = case._endpoint.connect(case.mesh.address(), "5.starling").unwrap().await.unwrap();

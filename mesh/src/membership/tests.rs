@@ -30,35 +30,35 @@ use self::{net::Net, node::Node};
 use super::{Identity, Membership, Output};
 use crate::{
     NodeId, Timings,
-    peers::{Verdict, judge},
+    peers::{Verdict, decide},
     rng::SplitMix,
 };
 
 /// A unique id of one process; it is never reused.
-type Life = u64;
+type ProcessId = u64;
 
 /// The kind of an event that is delivered to a process.
 #[derive(Debug)]
-enum What {
+enum EventKind {
     /// The process's timers may be due.
     Wake,
     /// A gossip packet.
     Packet(Bytes),
     /// A roster from another process, which expects the local roster in reply if `is_request` is set.
-    Roster { from: (u16, Life), body: Bytes, asked_at: Instant, question: bool },
+    Roster { from: (u16, ProcessId), body: Bytes, requested_at: Instant, is_request: bool },
     /// A dial of `addr` has completed or timed out.
-    Greeting { node: Option<u16>, addr: SocketAddr, in_time: bool },
+    Handshake { node: Option<u16>, addr: SocketAddr, in_time: bool },
     /// The peer closed its link to this process.
-    Closed { peer: (u16, Life) },
+    Closed { peer: (u16, ProcessId) },
     /// The link's idle timeout has expired. The link closes if its path has been blocked continuously from `since`.
-    Idle { peer: (u16, Life), since: Option<Instant> },
+    Idle { peer: (u16, ProcessId), since: Option<Instant> },
 }
 
 struct Event {
     at: Instant,
     order: u64,
-    to: (u16, Life),
-    what: What,
+    to: (u16, ProcessId),
+    kind: EventKind,
 }
 
 impl PartialEq for Event {
@@ -88,7 +88,7 @@ pub(super) struct Death {
     pub(super) of: u16,
     pub(super) by: u16,
     /// The process was in fact alive.
-    pub(super) of_a_live_one: bool,
+    pub(super) false_positive: bool,
 }
 
 /// The total traffic sent by all nodes.
@@ -125,13 +125,13 @@ pub(super) struct World {
     /// Nodes that stopped because they appeared to be started twice.
     pub(super) gave_up: Vec<u16>,
     /// Descriptions of invalid views: a node listed twice, or a replaced incarnation.
-    pub(super) odd: Vec<String>,
+    pub(super) invalid_views: Vec<String>,
     timings: Timings,
     start: Instant,
     rng: SplitMix,
     events: BinaryHeap<Reverse<Event>>,
     pushed: u64,
-    lives: Life,
+    processes: ProcessId,
     trace: u64,
 }
 
@@ -147,13 +147,13 @@ impl World {
             traffic: Traffic::default(),
             renewals: Vec::new(),
             gave_up: Vec::new(),
-            odd: Vec::new(),
+            invalid_views: Vec::new(),
             timings: Timings::default(),
             start: now,
             rng: SplitMix::new(seed),
             events: BinaryHeap::new(),
             pushed: 0,
-            lives: 0,
+            processes: 0,
             trace: seed,
         }
     }
@@ -176,9 +176,9 @@ impl World {
     pub(super) fn start_at(&mut self, node: u16, generation: u64, addr: SocketAddr) {
         let name = format!("gw-{node}").into();
         let me = Identity { node: NodeId(node), generation, edition: 0, draining: false, addr, name };
-        self.lives += 1;
+        self.processes += 1;
         let seeds = (0..3).map(|seed| format!("gw-{seed}")).collect();
-        let node_value = Node::new(me, self.lives, seeds, &self.timings, &mut self.rng, self.now);
+        let node_value = Node::new(me, self.processes, seeds, &self.timings, &mut self.rng, self.now);
         self.nodes.insert(node, node_value);
         self.perform(node);
     }
@@ -191,8 +191,8 @@ impl World {
         for peer in peers {
             // Idle time counts from the last packet, which came at most a keep-alive ago.
             let quiet = self.rng.between(Duration::ZERO, self.timings.keep_alive);
-            let what = What::Idle { peer: (node, dead.life), since: None };
-            self.push_to(peer, self.timings.idle - quiet, what);
+            let event_kind = EventKind::Idle { peer: (node, dead.process), since: None };
+            self.push_to(peer, self.timings.idle - quiet, event_kind);
         }
     }
 
@@ -208,26 +208,26 @@ impl World {
         let mut blocked = BTreeMap::new();
         let mut silent = Vec::new();
         for (one, node) in &self.nodes {
-            for (other, life) in &node.links {
+            for (other, process) in &node.links {
                 if !self.net.blocked(*one, *other, now) {
                     continue;
                 }
                 let pair = (*one.min(other), *one.max(other));
                 let since = self.net.blocked_since.get(&pair).copied().unwrap_or(now);
                 if since == now {
-                    silent.push((*one, What::Idle { peer: (*other, *life), since: Some(now) }));
+                    silent.push((*one, EventKind::Idle { peer: (*other, *process), since: Some(now) }));
                 }
                 blocked.insert(pair, since);
             }
         }
         self.net.blocked_since = blocked;
-        for (node, what) in silent {
-            self.push_to(node, idle, what);
+        for (node, event_kind) in silent {
+            self.push_to(node, idle, event_kind);
         }
     }
 
     /// Applies `change` to a node's membership, as the gateway would.
-    pub(super) fn tell(&mut self, node: u16, change: impl FnOnce(&mut Membership, Instant)) {
+    pub(super) fn update(&mut self, node: u16, change: impl FnOnce(&mut Membership, Instant)) {
         let now = self.now;
         if let Some(value) = self.nodes.get_mut(&node) {
             change(&mut value.membership, now);
@@ -274,7 +274,7 @@ impl World {
     }
 
     /// Whether every node's view contains exactly the running processes.
-    pub(super) fn is_whole(&self) -> bool {
+    pub(super) fn has_converged(&self) -> bool {
         let running = || self.nodes.values().map(|node| node.membership.identity());
         self.nodes.values().all(|node| {
             let view = node.membership.view();
@@ -294,8 +294,8 @@ impl World {
         }
         let Some(Reverse(event)) = self.events.pop() else { return false };
         self.now = self.now.max(event.at);
-        let (node, life) = event.to;
-        if self.nodes.get(&node).is_none_or(|value| value.life != life) {
+        let (node, process) = event.to;
+        if self.nodes.get(&node).is_none_or(|value| value.process != process) {
             return true;
         }
         match self.net.paused.get(&node) {
@@ -304,36 +304,36 @@ impl World {
                 self.net.paused.remove(&node);
                 self.watch_links();
                 // A resumed process may run its late timers before it reads its socket.
-                self.handle(node, What::Wake);
-                self.handle(node, event.what);
+                self.handle(node, EventKind::Wake);
+                self.handle(node, event.kind);
             }
-            None => self.handle(node, event.what),
+            None => self.handle(node, event.kind),
         }
         true
     }
 
-    fn handle(&mut self, node: u16, what: What) {
-        self.record(node, &what);
+    fn handle(&mut self, node: u16, event_kind: EventKind) {
+        self.record(node, &event_kind);
         let now = self.now;
         let Some(value) = self.nodes.get_mut(&node) else { return };
-        match what {
-            What::Wake => value.wake(now),
+        match event_kind {
+            EventKind::Wake => value.wake(now),
             // An invalid packet changes nothing.
-            What::Packet(packet) => drop(value.membership.handle_packet(&packet, now)),
-            What::Roster { from, body, asked_at, question } => {
-                let ours = value.handle_roster(body, question, now);
+            EventKind::Packet(packet) => drop(value.membership.handle_packet(&packet, now)),
+            EventKind::Roster { from, body, requested_at, is_request } => {
+                let ours = value.handle_roster(body, is_request, now);
                 if let Some(body) = ours {
-                    self.roster(node, from, body, asked_at, false);
+                    self.roster(node, from, body, requested_at, false);
                 }
             }
-            What::Greeting { node: target, addr, in_time } => self.greeting(node, target, addr, in_time),
-            What::Closed { peer } => value.handle_closed(peer, now),
-            What::Idle { peer, since } => {
+            EventKind::Handshake { node: target, addr, in_time } => self.handshake(node, target, addr, in_time),
+            EventKind::Closed { peer } => value.handle_closed(peer, now),
+            EventKind::Idle { peer, since } => {
                 let pair = (node.min(peer.0), node.max(peer.0));
                 if since.is_none() || self.net.blocked_since.get(&pair).copied() == since {
-                    let life = value.life;
+                    let process = value.process;
                     value.handle_closed(peer, now);
-                    self.push(peer, Duration::ZERO, What::Closed { peer: (node, life) });
+                    self.push(peer, Duration::ZERO, EventKind::Closed { peer: (node, process) });
                 }
             }
         }
@@ -353,7 +353,7 @@ impl World {
             self.dial(node, target, addr);
         }
         if let Some(at) = wake {
-            self.push_to(node, at.saturating_duration_since(now), What::Wake);
+            self.push_to(node, at.saturating_duration_since(now), EventKind::Wake);
         }
     }
 
@@ -362,17 +362,17 @@ impl World {
         let Some(value) = self.nodes.get_mut(&node) else { return };
         match output {
             Output::Send { to, packet } => match value.links.get(&to.node.0).copied() {
-                Some(life) => self.datagram(node, (to.node.0, life), &packet),
+                Some(process) => self.datagram(node, (to.node.0, process), &packet),
                 None => value.want(to.node, now),
             },
             Output::PushPull { with } => {
-                if let Some(life) = value.links.get(&with.0).copied() {
+                if let Some(process) = value.links.get(&with.0).copied() {
                     let body = value.membership.roster();
-                    self.roster(node, (with.0, life), body, now, true);
+                    self.roster(node, (with.0, process), body, now, true);
                 }
             }
             Output::Changed => self.notice_deaths(node),
-            Output::View(view) => self.odd.extend(value.handle_view(&view)),
+            Output::View(view) => self.invalid_views.extend(value.handle_view(&view)),
             Output::Renewed => self.renewals.push(node),
             Output::StartedTwice { .. } => self.gave_up.push(node),
         }
@@ -384,30 +384,30 @@ impl World {
         let fresh = value.handle_members(now);
         for (of, generation) in fresh {
             let alive = self.nodes.get(&of).is_some_and(|other| other.generation() == generation && !other.left);
-            self.deaths.push(Death { at: now, of, by: node, of_a_live_one: alive });
+            self.deaths.push(Death { at: now, of, by: node, false_positive: alive });
         }
     }
 
-    fn datagram(&mut self, from: u16, to: (u16, Life), packet: &Bytes) {
+    fn datagram(&mut self, from: u16, to: (u16, ProcessId), packet: &Bytes) {
         self.traffic.packets += 1;
         self.traffic.packet_bytes += packet.len() as u64;
-        if self.net.cuts.contains(&(from, to.0)) {
+        if self.net.partitions.contains(&(from, to.0)) {
             return;
         }
         for delay in self.net.datagram(&mut self.rng) {
-            self.push(to, delay, What::Packet(packet.clone()));
+            self.push(to, delay, EventKind::Packet(packet.clone()));
         }
     }
 
-    fn roster(&mut self, from: u16, to: (u16, Life), body: Bytes, asked_at: Instant, question: bool) {
+    fn roster(&mut self, from: u16, to: (u16, ProcessId), body: Bytes, requested_at: Instant, is_request: bool) {
         self.traffic.rosters += 1;
         self.traffic.roster_bytes += body.len() as u64;
         let delay = self.net.stream(body.len(), &mut self.rng);
-        let late = self.now + delay > asked_at + self.timings.dial_timeout;
-        if !late && !self.net.is_cut(from, to.0) {
+        let late = self.now + delay > requested_at + self.timings.dial_timeout;
+        if !late && !self.net.is_partitioned(from, to.0) {
             let Some(me) = self.nodes.get(&from) else { return };
-            let from = (from, me.life);
-            self.push(to, delay, What::Roster { from, body, asked_at, question });
+            let from = (from, me.process);
+            self.push(to, delay, EventKind::Roster { from, body, requested_at, is_request });
         }
     }
 
@@ -417,11 +417,11 @@ impl World {
         let delay = self.net.stream(0, &mut self.rng) * 2 + self.net.stream(2_000, &mut self.rng) * 2;
         let in_time = delay < self.timings.dial_timeout;
         let delay = delay.min(self.timings.dial_timeout);
-        self.push_to(from, delay, What::Greeting { node: node.map(|node| node.0), addr, in_time });
+        self.push_to(from, delay, EventKind::Handshake { node: node.map(|node| node.0), addr, in_time });
     }
 
     /// Completes a dial: either both ends get a link or neither does.
-    fn greeting(&mut self, dialler: u16, target: Option<u16>, addr: SocketAddr, in_time: bool) {
+    fn handshake(&mut self, dialler: u16, target: Option<u16>, addr: SocketAddr, in_time: bool) {
         let now = self.now;
         let listening =
             self.nodes.iter().find(|(_, node)| node.membership.identity().addr == addr).map(|(node, _)| *node);
@@ -431,7 +431,7 @@ impl World {
         value.seeds.handle_dialled(addr);
         let linked = match reached {
             Some(there) if there == dialler => {
-                value.seeds.handle_ourselves(addr);
+                value.seeds.handle_own_address(addr);
                 false
             }
             Some(there) => self.link(dialler, there),
@@ -453,20 +453,20 @@ impl World {
             let known = me.membership.peers().find(|member| member.id().node == node);
             let known = known.map(|member| member.id().generation);
             let linked = me.linked_generations.get(&node.0).copied();
-            judge(me.membership.identity().node < node, linked, known, peer.generation())
+            decide(me.membership.identity().node < node, linked, known, peer.generation())
         };
         let (low, high) = (one.min(other), one.max(other));
         let verdicts = [verdict(low, high), verdict(high, low)];
         if verdicts.iter().any(|verdict| matches!(verdict, Verdict::Close(_))) {
             return false;
         }
-        if verdicts.contains(&Verdict::Ask) {
-            return self.ask_earlier(one, other);
+        if verdicts.contains(&Verdict::ProbeEarlier) {
+            return self.probe_earlier(one, other);
         }
         for (me, peer) in [(one, other), (other, one)] {
-            let (identity, life) = (self.nodes[&peer].membership.identity().clone(), self.nodes[&peer].life);
+            let (identity, process) = (self.nodes[&peer].membership.identity().clone(), self.nodes[&peer].process);
             if let Some(value) = self.nodes.get_mut(&me) {
-                value.handle_linked(identity, life, now);
+                value.handle_linked(identity, process, now);
             }
         }
         self.perform(other);
@@ -475,39 +475,39 @@ impl World {
 
     /// Handles a link to an earlier incarnation of the other node. That process is dead, so its probe fails and the
     /// dial completes later.
-    fn ask_earlier(&mut self, dialler: u16, there: u16) -> bool {
+    fn probe_earlier(&mut self, dialler: u16, there: u16) -> bool {
         for (me, peer) in [(dialler, there), (there, dialler)] {
-            let (now, life) = (self.now, self.nodes[&peer].life);
+            let (now, process) = (self.now, self.nodes[&peer].process);
             let Some(value) = self.nodes.get_mut(&me) else { continue };
-            if let Some(earlier) = value.links.get(&peer).copied().filter(|earlier| *earlier != life) {
+            if let Some(earlier) = value.links.get(&peer).copied().filter(|earlier| *earlier != process) {
                 value.handle_closed((peer, earlier), now);
             }
         }
         let addr = self.nodes[&there].membership.identity().addr;
-        let what = What::Greeting { node: Some(there), addr, in_time: true };
-        self.push_to(dialler, self.timings.dial_timeout, what);
+        let event_kind = EventKind::Handshake { node: Some(there), addr, in_time: true };
+        self.push_to(dialler, self.timings.dial_timeout, event_kind);
         true
     }
 
-    fn push_to(&mut self, node: u16, after: Duration, what: What) {
-        if let Some(life) = self.nodes.get(&node).map(|value| value.life) {
-            self.push((node, life), after, what);
+    fn push_to(&mut self, node: u16, after: Duration, event_kind: EventKind) {
+        if let Some(process) = self.nodes.get(&node).map(|value| value.process) {
+            self.push((node, process), after, event_kind);
         }
     }
 
-    fn push(&mut self, to: (u16, Life), after: Duration, what: What) {
+    fn push(&mut self, to: (u16, ProcessId), after: Duration, event_kind: EventKind) {
         self.pushed += 1;
-        self.events.push(Reverse(Event { at: self.now + after, order: self.pushed, to, what }));
+        self.events.push(Reverse(Event { at: self.now + after, order: self.pushed, to, kind: event_kind }));
     }
 
-    fn record(&mut self, node: u16, what: &What) {
-        let (kind, detail) = match what {
-            What::Wake => (0_u8, 0),
-            What::Packet(packet) => (1, xxhash_rust::xxh3::xxh3_64(packet)),
-            What::Roster { body, .. } => (2, xxhash_rust::xxh3::xxh3_64(body)),
-            What::Greeting { in_time, .. } => (3, u64::from(*in_time)),
-            What::Closed { peer } => (4, peer.1),
-            What::Idle { peer, .. } => (5, peer.1),
+    fn record(&mut self, node: u16, event_kind: &EventKind) {
+        let (kind, detail) = match event_kind {
+            EventKind::Wake => (0_u8, 0),
+            EventKind::Packet(packet) => (1, xxhash_rust::xxh3::xxh3_64(packet)),
+            EventKind::Roster { body, .. } => (2, xxhash_rust::xxh3::xxh3_64(body)),
+            EventKind::Handshake { in_time, .. } => (3, u64::from(*in_time)),
+            EventKind::Closed { peer } => (4, peer.1),
+            EventKind::Idle { peer, .. } => (5, peer.1),
         };
         let at = u64::try_from((self.now - self.start).as_nanos()).unwrap_or(u64::MAX);
         let words = [self.trace, at, u64::from(node), u64::from(kind), detail];
@@ -523,7 +523,7 @@ pub(super) fn address(node: u16) -> SocketAddr {
 }
 
 /// The ordinals below `count`.
-pub(super) fn everyone(count: u16) -> Vec<u16> {
+pub(super) fn all_nodes(count: u16) -> Vec<u16> {
     (0..count).collect()
 }
 

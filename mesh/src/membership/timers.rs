@@ -21,7 +21,7 @@ pub(super) struct Timers {
     lag_limit: Duration,
     pause: Duration,
     /// The end of the current pause in failure detection, and the lag that caused it.
-    brake: Option<(Instant, Duration)>,
+    paused: Option<(Instant, Duration)>,
 }
 
 #[derive(Debug, PartialEq, Eq)]
@@ -46,7 +46,7 @@ impl PartialOrd for Entry {
 
 impl Timers {
     pub(super) fn new(lag_limit: Duration, pause: Duration) -> Timers {
-        Timers { heap: BinaryHeap::new(), pushed: 0, lag_limit, pause, brake: None }
+        Timers { heap: BinaryHeap::new(), pushed: 0, lag_limit, pause, paused: None }
     }
 
     pub(super) fn push(&mut self, due: Instant, timer: Timer<Identity>) {
@@ -63,11 +63,11 @@ impl Timers {
             }
             let lag = now.saturating_duration_since(first.due);
             if lag > self.lag_limit {
-                self.brake = Some((now + self.pause, lag));
+                self.paused = Some((now + self.pause, lag));
             }
             let Reverse(entry) = self.heap.pop()?;
-            match self.brake {
-                Some((until, _)) if until > now && judges(&entry.timer) => self.push(until, entry.timer),
+            match self.paused {
+                Some((until, _)) if until > now && detects_failures(&entry.timer) => self.push(until, entry.timer),
                 Some(_) | None => return Some(entry.timer),
             }
         }
@@ -79,11 +79,11 @@ impl Timers {
 
     /// The lag that paused failure detection, while the pause lasts.
     pub(super) fn lag(&self, now: Instant) -> Option<Duration> {
-        self.brake.and_then(|(until, lag)| (until > now).then_some(lag))
+        self.paused.and_then(|(until, lag)| (until > now).then_some(lag))
     }
 }
 
-fn judges(timer: &Timer<Identity>) -> bool {
+fn detects_failures(timer: &Timer<Identity>) -> bool {
     matches!(timer, Timer::ProbeRandomMember(_) | Timer::ChangeSuspectToDown { .. })
 }
 
@@ -115,7 +115,7 @@ mod tests {
     }
 
     #[test]
-    fn after_a_stall_nobody_is_judged_until_the_pause_is_over() {
+    fn a_stall_pauses_failure_detection() {
         let start = crate::clock::now();
         let late = start + LIMIT * 2;
         let mut timers = Timers::new(LIMIT, PAUSE);

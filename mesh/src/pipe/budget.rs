@@ -24,26 +24,26 @@ const _: () = assert!(BUDGET >= 16 * WINDOW, "one pipe is a small part of the bu
 /// The local pipe limits of one link, for each use.
 #[derive(Debug)]
 pub(crate) struct Pipes {
-    places: [Arc<Semaphore>; 2],
+    open: [Arc<Semaphore>; 2],
     budgets: [Arc<Semaphore>; 2],
 }
 
 impl Default for Pipes {
     fn default() -> Pipes {
         let semaphore = |permits| Arc::new(Semaphore::new(permits));
-        Pipes { places: [BRIEF, LASTING].map(semaphore), budgets: [BUDGET; 2].map(semaphore) }
+        Pipes { open: [BRIEF, LASTING].map(semaphore), budgets: [BUDGET; 2].map(semaphore) }
     }
 }
 
 impl Pipes {
     /// A permit to open one more pipe; `None` at the limit.
-    pub(super) fn place(&self, what: PipeUse) -> Option<OwnedSemaphorePermit> {
-        self.places[what as usize].clone().try_acquire_owned().ok()
+    pub(super) fn permit(&self, purpose: PipeUse) -> Option<OwnedSemaphorePermit> {
+        self.open[purpose as usize].clone().try_acquire_owned().ok()
     }
 
     /// The byte budget shared by the pipes of this use.
-    pub(super) fn budget(&self, what: PipeUse) -> Arc<Semaphore> {
-        self.budgets[what as usize].clone()
+    pub(super) fn budget(&self, purpose: PipeUse) -> Arc<Semaphore> {
+        self.budgets[purpose as usize].clone()
     }
 }
 
@@ -52,7 +52,7 @@ impl Pipes {
 pub(super) struct Account {
     budget: Arc<Semaphore>,
     debt: Mutex<Debt>,
-    settled: Notify,
+    acknowledged: Notify,
 }
 
 #[derive(Debug, Default)]
@@ -63,13 +63,13 @@ struct Debt {
 
 impl Account {
     pub(super) fn new(budget: Arc<Semaphore>) -> Account {
-        Account { budget, debt: Mutex::default(), settled: Notify::new() }
+        Account { budget, debt: Mutex::default(), acknowledged: Notify::new() }
     }
 
     /// Waits until the window and the budget allow `bytes` more in flight, then counts them.
-    pub(super) async fn owe(&self, bytes: usize) {
+    pub(super) async fn reserve(&self, bytes: usize) {
         while self.debt().owed + bytes > WINDOW {
-            self.settled.notified().await;
+            self.acknowledged.notified().await;
         }
         let more = self.debt().lacking(bytes);
         // The budget is never closed.
@@ -80,11 +80,11 @@ impl Account {
             (Some(held), Some(permit)) => held.merge(permit),
             (held, permit) => *held = permit,
         }
-        debt.give_back();
+        debt.release_surplus();
     }
 
     /// Applies the body of an acknowledgement frame. Returns `false` if it is malformed, zero, or more than is owed.
-    pub(super) fn settle(&self, body: &[u8]) -> bool {
+    pub(super) fn acknowledge(&self, body: &[u8]) -> bool {
         let Some(bytes) = body.try_into().ok().map(u32::from_be_bytes).and_then(|bytes| usize::try_from(bytes).ok())
         else {
             return false;
@@ -94,9 +94,9 @@ impl Account {
             return false;
         }
         debt.owed -= bytes;
-        debt.give_back();
+        debt.release_surplus();
         drop(debt);
-        self.settled.notify_one();
+        self.acknowledged.notify_one();
         true
     }
 
@@ -118,7 +118,7 @@ impl Debt {
     }
 
     /// Releases the part of the reservation that is no longer needed.
-    fn give_back(&mut self) {
+    fn release_surplus(&mut self) {
         let surplus = self.held().saturating_sub(self.owed.saturating_sub(FREE));
         if let Some(held) = &mut self.held {
             drop(held.split(surplus));
@@ -144,26 +144,26 @@ mod tests {
     }
 
     #[test]
-    fn a_pipe_waits_for_its_window_and_holds_what_it_owes_beyond_what_is_free() {
+    fn a_pipe_waits_for_its_window_and_reserves_budget_beyond_the_free_allowance() {
         let budget = Arc::new(Semaphore::new(BUDGET));
         let account = Account::new(budget.clone());
-        assert!(is_ready(pin!(account.owe(FREE))));
+        assert!(is_ready(pin!(account.reserve(FREE))));
         assert_eq!(budget.available_permits(), BUDGET, "the free allowance uses no budget");
-        assert!(is_ready(pin!(account.owe(WINDOW - FREE))));
+        assert!(is_ready(pin!(account.reserve(WINDOW - FREE))));
         assert_eq!(budget.available_permits(), BUDGET - (WINDOW - FREE));
-        let mut next = pin!(account.owe(1));
+        let mut next = pin!(account.reserve(1));
         assert!(!is_ready(next.as_mut()));
-        assert!(account.settle(&took(WINDOW - 10)));
+        assert!(account.acknowledge(&took(WINDOW - 10)));
         assert!(is_ready(next.as_mut()));
         assert_eq!(budget.available_permits(), BUDGET);
     }
 
     #[test]
-    fn pipes_wait_for_their_common_budget_and_a_dropped_one_gives_back() {
+    fn pipes_wait_for_their_shared_budget_and_release_it_when_dropped() {
         let budget = Arc::new(Semaphore::new(WINDOW));
         let [first, second] = [(), ()].map(|()| Account::new(budget.clone()));
-        assert!(is_ready(pin!(first.owe(WINDOW))));
-        let mut waiting = pin!(second.owe(WINDOW));
+        assert!(is_ready(pin!(first.reserve(WINDOW))));
+        let mut waiting = pin!(second.reserve(WINDOW));
         assert!(!is_ready(waiting.as_mut()));
         drop(first);
         assert!(is_ready(waiting.as_mut()));
@@ -171,12 +171,12 @@ mod tests {
     }
 
     #[test]
-    fn a_peer_takes_no_more_than_it_got() {
+    fn a_peer_cannot_acknowledge_more_than_was_sent() {
         let account = Account::new(Arc::new(Semaphore::new(BUDGET)));
-        assert!(is_ready(pin!(account.owe(5))));
-        for nonsense in [&took(6)[..], &took(0), &[0, 0, 1], &[]] {
-            assert!(!account.settle(nonsense), "{nonsense:?}");
+        assert!(is_ready(pin!(account.reserve(5))));
+        for invalid in [&took(6)[..], &took(0), &[0, 0, 1], &[]] {
+            assert!(!account.acknowledge(invalid), "{invalid:?}");
         }
-        assert!(account.settle(&took(5)) && !account.settle(&took(1)));
+        assert!(account.acknowledge(&took(5)) && !account.acknowledge(&took(1)));
     }
 }

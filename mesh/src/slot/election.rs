@@ -25,7 +25,7 @@ use super::{
     read::Early,
 };
 use crate::wire::{
-    message::{FLAG_AGAIN, Frame},
+    message::{FLAG_MAYBE_DUPLICATE, Frame},
     triple::{Life, Say, Term, TermId},
 };
 
@@ -317,7 +317,7 @@ impl Slots {
 
 /// Strips a frame's position so that it can be published again, marked as a resend.
 fn unstamped(frame: &Frame) -> Frame {
-    Frame { lineage: 0, term: 0, n: 0, prev: 0, flags: frame.flags | FLAG_AGAIN, ..frame.clone() }
+    Frame { lineage: 0, term: 0, n: 0, prev: 0, flags: frame.flags | FLAG_MAYBE_DUPLICATE, ..frame.clone() }
 }
 
 /// Announces that this node left the epoch of `ended` for the term `next`.

@@ -165,7 +165,7 @@ impl Slots {
             let acked = self.terms.as_owner(number).and_then(|lead| lead.acked).unwrap_or(0);
             // Skip resent and merged frames, which may carry their original publish time.
             let mut frames = book.tail.iter().map(|tailed| &tailed.frame);
-            frames.find(|frame| frame.n > acked && !frame.is_again()).map(|frame| frame.time_ms)
+            frames.find(|frame| frame.n > acked && !frame.is_maybe_duplicate()).map(|frame| frame.time_ms)
         };
         self.slots.logs().filter_map(oldest).min()
     }

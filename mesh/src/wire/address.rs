@@ -5,7 +5,7 @@
 use bytes::Bytes;
 
 use super::{
-    message::{Control, DecodeError, KIND_CONTROL, KIND_FRAME, KIND_KEEP, decode_whole},
+    message::{Control, DecodeError, KIND_CONTROL, KIND_FRAME, KIND_REPLICATE, decode_whole},
     notice::Notice,
     triple,
 };
@@ -15,7 +15,7 @@ use crate::room::RoomKey;
 pub(super) enum LaneKind {
     Frame,
     Control,
-    Keep,
+    Replicate,
 }
 
 impl LaneKind {
@@ -23,7 +23,7 @@ impl LaneKind {
         match bytes.first() {
             Some(&KIND_FRAME) => Ok(LaneKind::Frame),
             Some(&KIND_CONTROL) => Ok(LaneKind::Control),
-            Some(&KIND_KEEP) => Ok(LaneKind::Keep),
+            Some(&KIND_REPLICATE) => Ok(LaneKind::Replicate),
             Some(&kind) => Err(DecodeError::UnknownKind(kind)),
             None => Err(DecodeError::Truncated),
         }
@@ -47,7 +47,7 @@ impl Purpose {
         match (LaneKind::of(bytes).ok()?, bytes.get(12..16)?) {
             (LaneKind::Frame, [0, 0, 0, 0]) => Some(Purpose::Publish),
             (LaneKind::Frame, _) => Some(Purpose::Show),
-            (LaneKind::Keep, _) => Some(Purpose::Keep),
+            (LaneKind::Replicate, _) => Some(Purpose::Keep),
             (LaneKind::Control, _) => None,
         }
     }
@@ -73,7 +73,7 @@ impl Address {
         }
         let frame = match LaneKind::of(bytes)? {
             LaneKind::Frame => 0,
-            LaneKind::Keep => triple::KEEP_HEAD,
+            LaneKind::Replicate => triple::REPLICATE_HEADER,
             LaneKind::Control => return Address::of_control(decode_whole(&bytes[1..])?),
         };
         match bytes.get(frame + 4..frame + 6) {

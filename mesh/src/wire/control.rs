@@ -42,15 +42,15 @@ pub(crate) struct Hello {
     /// The sender's lane count, which must match the receiver's.
     pub(crate) lanes: u8,
     /// The receiver's address as the sender observes it.
-    pub(crate) you: SocketAddr,
+    pub(crate) observed: SocketAddr,
     /// The sender's identity.
     pub(crate) identity: Identity,
 }
 
 impl Hello {
     /// The local hello for a peer at the address `observed`.
-    pub(crate) fn new(identity: Identity, you: SocketAddr) -> Hello {
-        Hello { protocol: (PROTOCOL_OLDEST, PROTOCOL_NEWEST), slots: SLOTS, lanes: LANES, you, identity }
+    pub(crate) fn new(identity: Identity, observed: SocketAddr) -> Hello {
+        Hello { protocol: (PROTOCOL_OLDEST, PROTOCOL_NEWEST), slots: SLOTS, lanes: LANES, observed, identity }
     }
 
     /// The reason why the sender is incompatible with this node, if it is.
@@ -69,7 +69,7 @@ impl Hello {
         buf.put_u16(self.protocol.1);
         buf.put_u16(self.slots);
         buf.put_u8(self.lanes);
-        put_addr(&mut buf, self.you);
+        put_addr(&mut buf, self.observed);
         put_identity(&mut buf, &self.identity);
         buf.freeze()
     }
@@ -81,9 +81,9 @@ impl Hello {
         let protocol = (get_u16(buf).map_err(malformed)?, get_u16(buf).map_err(malformed)?);
         let slots = get_u16(buf).map_err(malformed)?;
         let lanes = get_u8(buf).map_err(malformed)?;
-        let you = get_addr(buf).map_err(malformed)?;
+        let observed = get_addr(buf).map_err(malformed)?;
         let identity = get_identity(buf).map_err(malformed)?;
-        Ok(Hello { protocol, slots, lanes, you, identity })
+        Ok(Hello { protocol, slots, lanes, observed, identity })
     }
 }
 
@@ -265,7 +265,7 @@ mod tests {
     }
 
     #[test]
-    fn a_long_name_is_cut_not_refused() {
+    fn a_long_name_is_truncated_not_refused() {
         let long = Identity { name: "x".repeat(300).into(), ..identity() };
         let mut buf = BytesMut::new();
         put_identity(&mut buf, &long);

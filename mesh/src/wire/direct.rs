@@ -100,14 +100,14 @@ mod tests {
     }
 
     #[test]
-    fn an_event_for_one_socket_has_the_bytes_it_always_had() {
+    fn the_encoding_of_a_direct_event_is_stable() {
         let golden = b"\x22\x01\x03\x02\0\x04/\0id\0\x03red\0\0\x81\x0542[1]";
         assert_eq!(&direct().encode()[..], golden);
         assert_eq!(Direct::decode(Bytes::from_static(golden)), Ok(direct()));
     }
 
     #[test]
-    fn bytes_that_end_early_or_name_something_else_are_refused() {
+    fn truncated_bytes_and_unknown_kinds_are_rejected() {
         let whole = direct().encode();
         for len in 0..whole.len() - direct().payload.len() {
             assert_eq!(Direct::decode(whole.slice(..len)), Err(DecodeError::Truncated), "{len}");
@@ -119,8 +119,8 @@ mod tests {
 
     proptest! {
         #[test]
-        fn any_bytes_are_read_or_refused(mut bytes in proptest::collection::vec(any::<u8>(), 0..64), honest: bool) {
-            if honest && bytes.len() > 2 {
+        fn any_bytes_are_read_or_refused(mut bytes in proptest::collection::vec(any::<u8>(), 0..64), valid_header: bool) {
+            if valid_header && bytes.len() > 2 {
                 bytes[..2].copy_from_slice(&[KIND, VERSION]);
             }
             let bytes = Bytes::from(bytes);

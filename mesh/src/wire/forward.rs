@@ -104,7 +104,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_bytes_of_an_errand_never_change() {
+    fn the_encoding_of_a_forwarded_request_is_stable() {
         let errand = |what| Errand { what, sid: "abc" };
         for (what, bytes) in [
             (What::Poll, b"\x00\x03abc"),
@@ -125,7 +125,7 @@ mod tests {
     }
 
     #[test]
-    fn the_bytes_of_a_word_never_change() {
+    fn the_encoding_of_a_reply_is_stable() {
         let answer = |status, content, code| Word::Answer { status, content, code };
         let golden: [(Word, &[u8]); 4] = [
             (Word::Heard, b"\x00"),

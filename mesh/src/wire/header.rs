@@ -30,7 +30,7 @@ pub(crate) enum Kind {
     /// A request of the application.
     Request = 0x05,
     /// The reply to a `Request` or a `PushPull`.
-    Answer = 0x06,
+    Reply = 0x06,
     /// The request was refused.
     Refused = 0x07,
     /// A request for the receiver's roster, carrying the sender's.
@@ -40,7 +40,7 @@ pub(crate) enum Kind {
     /// Bytes of a pipe.
     Piece = 0x0a,
     /// Acknowledges a number of consumed pipe bytes.
-    Took = 0x0b,
+    PipeAck = 0x0b,
     /// One frame of the application.
     Application = 0x10,
     /// Part of a frame of the application that exceeds `MAX_FRAME`: `bytes that follow u32 | bytes`. Earlier versions skip it.
@@ -55,12 +55,12 @@ impl Kind {
             0x03 => Kind::Lane,
             0x04 => Kind::Gossip,
             0x05 => Kind::Request,
-            0x06 => Kind::Answer,
+            0x06 => Kind::Reply,
             0x07 => Kind::Refused,
             0x08 => Kind::PushPull,
             0x09 => Kind::Pipe,
             0x0a => Kind::Piece,
-            0x0b => Kind::Took,
+            0x0b => Kind::PipeAck,
             0x10 => Kind::Application,
             0x11 => Kind::Fragment,
             _ => return None,
@@ -215,12 +215,12 @@ mod tests {
             (Kind::Lane, b"\0\0\0\0\x03\x01\0\0"),
             (Kind::Gossip, b"\0\0\0\0\x04\x01\0\0"),
             (Kind::Request, b"\0\0\0\0\x05\x01\0\0"),
-            (Kind::Answer, b"\0\0\0\0\x06\x01\0\0"),
+            (Kind::Reply, b"\0\0\0\0\x06\x01\0\0"),
             (Kind::Refused, b"\0\0\0\0\x07\x01\0\0"),
             (Kind::PushPull, b"\0\0\0\0\x08\x01\0\0"),
             (Kind::Pipe, b"\0\0\0\0\x09\x01\0\0"),
             (Kind::Piece, b"\0\0\0\0\x0a\x01\0\0"),
-            (Kind::Took, b"\0\0\0\0\x0b\x01\0\0"),
+            (Kind::PipeAck, b"\0\0\0\0\x0b\x01\0\0"),
             (Kind::Application, b"\0\0\0\0\x10\x01\0\0"),
             (Kind::Fragment, b"\0\0\0\0\x11\x01\0\x01"),
         ];
@@ -236,7 +236,7 @@ mod tests {
     }
 
     #[test]
-    fn skipped_frames_are_counted_once_however_they_are_cut() {
+    fn skipped_frames_are_counted_once_however_the_stream_is_split() {
         let newer = b"\0\0\0\x02\x7f\x01\0\x01xy";
         let mut decoder = Decoder::new(100);
         for byte in [&newer[..], newer, &frame(Kind::Open, b"")].concat() {
@@ -247,7 +247,7 @@ mod tests {
     }
 
     #[test]
-    fn frames_are_found_however_the_bytes_are_cut() {
+    fn frames_are_decoded_however_the_stream_is_split() {
         let stream =
             [frame(Kind::Lane, b"\x02"), frame(Kind::Application, b""), frame(Kind::Application, &[7; 300])].concat();
         for step in [1, 2, 7, 8, 9, 100, 1000] {

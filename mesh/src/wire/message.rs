@@ -31,7 +31,7 @@ pub(super) const KIND_FRAME: u8 = 0x20;
 /// First byte of a control message.
 pub(super) const KIND_CONTROL: u8 = 0x21;
 /// First byte of a frame that the owner sends to its replica.
-pub(super) const KIND_KEEP: u8 = 0x25;
+pub(super) const KIND_REPLICATE: u8 = 0x25;
 /// Version of the room frame's layout.
 const FRAME_VERSION: u8 = 1;
 /// Bytes of a room frame before its variable parts.
@@ -42,10 +42,10 @@ const CONTROL_LIMIT: usize = 64 * 1024;
 /// The message has no offset and is not stored in history.
 pub const FLAG_VOLATILE: u16 = 1;
 /// The message may also exist in another epoch of the slot: it was resent, or was merged from that epoch.
-pub(crate) const FLAG_AGAIN: u16 = 2;
+pub(crate) const FLAG_MAYBE_DUPLICATE: u16 = 2;
 /// Members may have received the message in another epoch. It is stored as history, and members get a gap instead of
 /// it.
-pub(crate) const FLAG_PAST: u16 = 4;
+pub(crate) const FLAG_HISTORY_ONLY: u16 = 4;
 /// The term of a volatile message that is ready for delivery. No owner assigned it an offset.
 pub(crate) const NO_TERM: u32 = u32::MAX;
 
@@ -102,13 +102,13 @@ impl Frame {
     }
 
     /// Whether the message may also exist in another epoch.
-    pub(crate) fn is_again(&self) -> bool {
-        self.flags & FLAG_AGAIN != 0
+    pub(crate) fn is_maybe_duplicate(&self) -> bool {
+        self.flags & FLAG_MAYBE_DUPLICATE != 0
     }
 
     /// Whether the message is history only and must not be delivered as new.
-    pub(crate) fn is_past(&self) -> bool {
-        self.flags & FLAG_PAST != 0
+    pub(crate) fn is_history_only(&self) -> bool {
+        self.flags & FLAG_HISTORY_ONLY != 0
     }
 
     /// Encodes the frame for lanes and the store.
@@ -376,7 +376,9 @@ impl<'a> LaneMessage<'a> {
         match LaneKind::of(bytes)? {
             LaneKind::Frame => Frame::decode(bytes.clone()).map(LaneMessage::Frame),
             LaneKind::Control => decode_whole(&bytes[1..]).map(LaneMessage::Control),
-            LaneKind::Keep => triple::decode_keep(bytes.clone()).map(|(term, frame)| LaneMessage::Keep(term, frame)),
+            LaneKind::Replicate => {
+                triple::decode_replicate(bytes.clone()).map(|(term, frame)| LaneMessage::Keep(term, frame))
+            }
         }
     }
 }

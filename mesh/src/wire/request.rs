@@ -246,14 +246,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn facts_have_the_bytes_they_always_had() {
+    fn the_encoding_of_a_replicated_set_request_is_stable() {
         let golden = b"\x07\x03abc\x02{}";
         assert_eq!(Request::Facts { kind: "abc", said: b"{}" }.encode(), &golden[..]);
         assert_eq!(Request::decode(golden), Ok(Request::Facts { kind: "abc", said: b"{}" }));
     }
 
     #[test]
-    fn how_busy_a_node_is_has_the_bytes_it_always_had() {
+    fn the_encoding_of_load_is_stable() {
         assert_eq!(Request::Load.encode(), &b"\x08"[..]);
         let delivery_times = std::array::from_fn(|bucket| bucket as u64);
         let load = Load {
@@ -273,7 +273,7 @@ mod tests {
     }
 
     #[test]
-    fn the_bytes_of_an_order_to_move_never_change() {
+    fn the_encoding_of_rebalance_commands_is_stable() {
         let begin = Balance::Begin { target: 330, limit: 100, over_ms: 60_000 };
         let golden: [(Balance, &[u8]); 3] = [
             (Balance::Look, b"\x06\x00"),

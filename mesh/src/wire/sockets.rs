@@ -141,7 +141,7 @@ mod tests {
     use crate::wire::request::Request;
 
     #[test]
-    fn a_question_about_sockets_has_the_bytes_it_always_had() {
+    fn the_encoding_of_a_sockets_request_is_stable() {
         let audience = Audience { namespace: b"/", rooms: vec![b"red", b"blue"], except: vec![b"x"] };
         let list = Deed::List { after: b"", limit: 10 };
         let rooms = Deed::Rooms { after: b"r", limit: 10 };
@@ -154,7 +154,7 @@ mod tests {
     }
 
     #[test]
-    fn an_answer_has_the_bytes_it_always_had_and_no_prefix_of_an_entry_is_read() {
+    fn the_encoding_of_a_reply_is_stable_and_truncated_entries_are_rejected() {
         let told = Told { id: "ab".into(), body: "{}".into() };
         let done = Done { count: 2, refused: 1, sockets: vec![told], more: true };
         let golden = b"\x01\x01\0\0\0\0\0\0\0\x02\0\0\0\0\0\0\0\x01\0\x02\0\0\0\x02ab{}";
@@ -168,8 +168,8 @@ mod tests {
 
     proptest! {
         #[test]
-        fn any_bytes_are_read_or_refused(mut bytes in proptest::collection::vec(any::<u8>(), 0..80), honest: bool) {
-            if honest && !bytes.is_empty() {
+        fn any_bytes_are_read_or_refused(mut bytes in proptest::collection::vec(any::<u8>(), 0..80), valid_header: bool) {
+            if valid_header && !bytes.is_empty() {
                 bytes[0] = VERSION;
             }
             if let Ok(done) = Done::decode(Bytes::from(bytes.clone())) {

@@ -229,7 +229,7 @@ mod tests {
     }
 
     #[test]
-    fn surveys_and_reports_have_the_bytes_they_always_had() {
+    fn the_encoding_of_broadcasts_and_reports_is_stable() {
         let golden: [(&[u8], Said); 4] = [
             (
                 b"\x23\x01\x01\x01\x01\0\0\0\0\0\0\0\x07\0\0\0\0\0\0\0\x09\0\0\x01\xf4\0\x01/\0\x03red\0\x02id\x81\x0642[0]",
@@ -257,7 +257,7 @@ mod tests {
     }
 
     #[test]
-    fn bytes_that_end_early_or_name_something_else_are_refused() {
+    fn truncated_bytes_and_unknown_kinds_are_rejected() {
         let whole = survey().encode();
         for len in 0..whole.len() - survey().payload.len() {
             assert_eq!(Said::decode(whole.slice(..len)), Err(DecodeError::Truncated), "{len}");

@@ -14,12 +14,12 @@
 use bincode::{BorrowDecode, Encode};
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 
-use super::message::{DecodeError, Frame, KIND_KEEP};
+use super::message::{DecodeError, Frame, KIND_REPLICATE};
 use crate::NodeId;
 
-const KEEP_VERSION: u8 = 1;
+const REPLICATE_VERSION: u8 = 1;
 /// The size of the header in front of a replicated frame.
-pub(crate) const KEEP_HEAD: usize = 2 + 4 + 8;
+pub(crate) const REPLICATE_HEADER: usize = 2 + 4 + 8;
 
 /// One incarnation of a node: a process from its start to its exit.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -141,9 +141,9 @@ impl Triple {
 }
 
 /// Encodes a frame for the replica. [`plain`] extracts the ordinary frame without copying.
-pub(crate) fn encode_keep(term: TermId, frame: &Frame) -> Bytes {
-    let mut out = BytesMut::with_capacity(KEEP_HEAD + frame.size());
-    out.put_slice(&[KIND_KEEP, KEEP_VERSION]);
+pub(crate) fn encode_replicate(term: TermId, frame: &Frame) -> Bytes {
+    let mut out = BytesMut::with_capacity(REPLICATE_HEADER + frame.size());
+    out.put_slice(&[KIND_REPLICATE, REPLICATE_VERSION]);
     out.put_u32(term.number);
     out.put_u64(term.lineage);
     frame.encode_into(&mut out);
@@ -151,18 +151,18 @@ pub(crate) fn encode_keep(term: TermId, frame: &Frame) -> Bytes {
 }
 
 /// The ordinary room frame inside an encoded frame for the replica.
-pub(crate) fn plain(keep: &Bytes) -> Bytes {
-    keep.slice(KEEP_HEAD.min(keep.len())..)
+pub(crate) fn plain(encoded: &Bytes) -> Bytes {
+    encoded.slice(REPLICATE_HEADER.min(encoded.len())..)
 }
 
 /// Decodes a frame for the replica, with the term that it was sent in.
-pub(crate) fn decode_keep(mut bytes: Bytes) -> Result<(TermId, Frame), DecodeError> {
-    if bytes.len() < KEEP_HEAD {
+pub(crate) fn decode_replicate(mut bytes: Bytes) -> Result<(TermId, Frame), DecodeError> {
+    if bytes.len() < REPLICATE_HEADER {
         return Err(DecodeError::Truncated);
     }
     match (bytes.get_u8(), bytes.get_u8()) {
-        (KIND_KEEP, KEEP_VERSION) => {}
-        (KIND_KEEP, version) => return Err(DecodeError::UnknownVersion(version)),
+        (KIND_REPLICATE, REPLICATE_VERSION) => {}
+        (KIND_REPLICATE, version) => return Err(DecodeError::UnknownVersion(version)),
         (kind, _) => return Err(DecodeError::UnknownKind(kind)),
     }
     let term = TermId { number: bytes.get_u32(), lineage: bytes.get_u64() };

@@ -28,7 +28,7 @@ pub(crate) const REQUEST: u8 = 5;
 pub(crate) const PUSH_PULL: u8 = 8;
 pub(crate) const PIPE: u8 = 9;
 pub(crate) const PIECE: u8 = 0x0a;
-pub(crate) const TOOK: u8 = 0x0b;
+pub(crate) const PIPE_ACK: u8 = 0x0b;
 pub(crate) const APPLICATION: u8 = 0x10;
 
 /// One frame: `len u32 | type u8 | version u8 | flags u16 | body`.
@@ -50,20 +50,20 @@ pub(crate) fn hello(oldest: u16, newest: u16, slots: u16, node: u16, generation:
 }
 
 /// An endpoint with the certificate of a node.
-pub(crate) struct Evil {
+pub(crate) struct RawPeer {
     endpoint: Endpoint,
     runtime: tokio::runtime::Runtime,
 }
 
-impl Evil {
+impl RawPeer {
     /// An endpoint with the certificate of `node`, signed by the authority derived from `key`.
-    pub(crate) fn new(key: &ClusterKey, node: u16) -> Evil {
+    pub(crate) fn new(key: &ClusterKey, node: u16) -> RawPeer {
         let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(1).enable_all().build().unwrap();
         let _inside = runtime.enter();
         let mut endpoint = Endpoint::client("127.0.0.1:0".parse().unwrap()).unwrap();
         endpoint.set_default_client_config(client(key, node));
         drop(_inside);
-        Evil { endpoint, runtime }
+        RawPeer { endpoint, runtime }
     }
 
     pub(crate) fn run<T>(&self, work: impl Future<Output = T>) -> T {
@@ -83,14 +83,14 @@ impl Evil {
     }
 
     /// Connects and sends a hello as `node`. Returns the connection and its control stream.
-    pub(crate) fn greet(&self, addr: SocketAddr, node: u16, generation: u64) -> (Connection, SendStream) {
+    pub(crate) fn handshake(&self, addr: SocketAddr, node: u16, generation: u64) -> (Connection, SendStream) {
         let connection = self.connect(addr);
-        let control = self.say(&connection, &frame(HELLO, &hello(1, 1, 4096, node, generation)));
+        let control = self.send(&connection, &frame(HELLO, &hello(1, 1, 4096, node, generation)));
         (connection, control)
     }
 
     /// Opens a stream and writes `bytes`, ignoring a failure because the node may close the connection in response.
-    pub(crate) fn say(&self, connection: &Connection, bytes: &[u8]) -> SendStream {
+    pub(crate) fn send(&self, connection: &Connection, bytes: &[u8]) -> SendStream {
         self.run(async {
             let mut stream = connection.open_uni().await.unwrap();
             let _ = stream.write_all(bytes).await;

@@ -148,12 +148,12 @@ impl Node {
     /// A node whose peers reach it only through a proxy.
     pub(crate) fn behind(proxy: &Proxy, config: Config) -> Node {
         let node = Node::start(Config { advertise: Some(proxy.addr), ..config });
-        proxy.lead_to(node.addr);
+        proxy.forward_to(node.addr);
         node
     }
 
     /// Sends a request to a node and waits for the reply.
-    pub(crate) fn ask(&self, to: u16, body: impl Into<Bytes>, within: Duration) -> Result<Bytes, RequestError> {
+    pub(crate) fn request(&self, to: u16, body: impl Into<Bytes>, within: Duration) -> Result<Bytes, RequestError> {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
         runtime.block_on(self.mesh.request(NodeId(to), body.into(), within))
     }

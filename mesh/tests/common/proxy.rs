@@ -25,32 +25,32 @@ const RECORDED: usize = 200;
 
 /// The faults that the proxy applies; the default is a perfect network.
 #[derive(Debug, Default, Clone, Copy)]
-pub(crate) struct Line {
+pub(crate) struct Faults {
     /// Drop every datagram.
-    pub(crate) cut: bool,
+    pub(crate) partitioned: bool,
     /// The share of datagrams that are lost, per mille.
     pub(crate) lost: u64,
     /// The share of datagrams that are duplicated, per mille.
-    pub(crate) repeated: u64,
+    pub(crate) duplicated: u64,
     /// The share of datagrams that are reordered by an extra delay, per mille.
-    pub(crate) overtaken: u64,
+    pub(crate) reordered: u64,
     /// The one-way delay.
     pub(crate) delay: Duration,
     /// The maximum additional random delay.
     pub(crate) jitter: Duration,
     /// The extra delay of a reordered datagram.
-    pub(crate) late: Duration,
+    pub(crate) reorder_delay: Duration,
     /// Bytes per second, 0 for no limit.
     pub(crate) rate: u64,
 }
 
 #[derive(Debug, Default)]
 struct Shared {
-    line: Mutex<Line>,
+    faults: Mutex<Faults>,
     target: Mutex<Option<SocketAddr>>,
     recorded: Mutex<Vec<Vec<u8>>>,
     passed: AtomicU64,
-    spoiled: AtomicU64,
+    impaired: AtomicU64,
 }
 
 /// The proxy, running until it is dropped.
@@ -81,13 +81,13 @@ impl Proxy {
     }
 
     /// Sets the address that datagrams are forwarded to.
-    pub(crate) fn lead_to(&self, target: SocketAddr) {
+    pub(crate) fn forward_to(&self, target: SocketAddr) {
         *self.shared.target.lock().unwrap() = Some(target);
     }
 
     /// Sets the faults for all following datagrams.
-    pub(crate) fn set(&self, line: Line) {
-        *self.shared.line.lock().unwrap() = line;
+    pub(crate) fn set(&self, faults: Faults) {
+        *self.shared.faults.lock().unwrap() = faults;
     }
 
     /// The first datagrams that passed, of both directions.
@@ -97,7 +97,7 @@ impl Proxy {
 
     /// The number of forwarded datagrams, and the number that were lost, duplicated or reordered.
     pub(crate) fn counts(&self) -> (u64, u64) {
-        (self.shared.passed.load(SeqCst), self.shared.spoiled.load(SeqCst))
+        (self.shared.passed.load(SeqCst), self.shared.impaired.load(SeqCst))
     }
 }
 
@@ -112,7 +112,7 @@ impl Drop for Proxy {
 
 /// Forwards datagrams from peers. Each peer gets its own socket towards the node, so that replies can be routed back.
 async fn run(front: Arc<UdpSocket>, shared: Arc<Shared>, seed: u64) {
-    let mut peers: HashMap<SocketAddr, (Arc<UdpSocket>, Way)> = HashMap::new();
+    let mut peers: HashMap<SocketAddr, (Arc<UdpSocket>, Direction)> = HashMap::new();
     let mut buffer = vec![0; 65_536];
     loop {
         let Ok((len, peer)) = front.recv_from(&mut buffer).await else { continue };
@@ -120,54 +120,54 @@ async fn run(front: Arc<UdpSocket>, shared: Arc<Shared>, seed: u64) {
         if !peers.contains_key(&peer) {
             let back = Arc::new(UdpSocket::bind("127.0.0.1:0").await.unwrap());
             let seed = seed.wrapping_add(2 * u64::try_from(peers.len()).unwrap());
-            tokio::spawn(answers(back.clone(), front.clone(), peer, Way::new(shared.clone(), seed)));
-            peers.insert(peer, (back, Way::new(shared.clone(), seed + 1)));
+            tokio::spawn(forward_replies(back.clone(), front.clone(), peer, Direction::new(shared.clone(), seed)));
+            peers.insert(peer, (back, Direction::new(shared.clone(), seed + 1)));
         }
-        let (back, way) = peers.get_mut(&peer).unwrap();
-        way.pass(&buffer[..len], back, target);
+        let (back, direction) = peers.get_mut(&peer).unwrap();
+        direction.pass(&buffer[..len], back, target);
     }
 }
 
-async fn answers(back: Arc<UdpSocket>, front: Arc<UdpSocket>, peer: SocketAddr, mut way: Way) {
+async fn forward_replies(back: Arc<UdpSocket>, front: Arc<UdpSocket>, peer: SocketAddr, mut direction: Direction) {
     let mut buffer = vec![0; 65_536];
     loop {
         // An error only means that the port was briefly closed.
         if let Ok((len, _)) = back.recv_from(&mut buffer).await {
-            way.pass(&buffer[..len], &front, peer);
+            direction.pass(&buffer[..len], &front, peer);
         }
     }
 }
 
 /// One direction of one peer's path through the proxy.
-struct Way {
+struct Direction {
     shared: Arc<Shared>,
     random: u64,
     /// The time at which the bandwidth limit's queue will be empty.
     free_at: Instant,
 }
 
-impl Way {
-    fn new(shared: Arc<Shared>, seed: u64) -> Way {
-        Way { shared, random: seed, free_at: Instant::now() }
+impl Direction {
+    fn new(shared: Arc<Shared>, seed: u64) -> Direction {
+        Direction { shared, random: seed, free_at: Instant::now() }
     }
 
     fn pass(&mut self, datagram: &[u8], by: &Arc<UdpSocket>, to: SocketAddr) {
         let shared = self.shared.clone();
-        let line = *shared.line.lock().unwrap();
-        let spoil = |yes: bool| {
-            shared.spoiled.fetch_add(u64::from(yes), SeqCst);
+        let faults = *shared.faults.lock().unwrap();
+        let impair = |yes: bool| {
+            shared.impaired.fetch_add(u64::from(yes), SeqCst);
             yes
         };
-        let (lost, repeated, overtaken) = (
-            happens(&mut self.random, line.lost),
-            happens(&mut self.random, line.repeated),
-            happens(&mut self.random, line.overtaken),
+        let (lost, duplicated, reordered) = (
+            happens(&mut self.random, faults.lost),
+            happens(&mut self.random, faults.duplicated),
+            happens(&mut self.random, faults.reordered),
         );
-        if spoil(line.cut || lost) {
+        if impair(faults.partitioned || lost) {
             return;
         }
-        let Some(queued) = self.queue(datagram.len(), line.rate) else {
-            spoil(true);
+        let Some(queued) = self.queue(datagram.len(), faults.rate) else {
+            impair(true);
             return;
         };
         self.shared.passed.fetch_add(1, SeqCst);
@@ -176,10 +176,10 @@ impl Way {
             recorded.push(datagram.to_vec());
         }
         drop(recorded);
-        let jitter = line.jitter.mul_f64(f64::from(u32::try_from(next(&mut self.random) % 1_000).unwrap()) / 1_000.0);
-        let late = if spoil(overtaken) { line.late } else { Duration::ZERO };
-        let wait = queued + line.delay + jitter + late;
-        let times = 1 + usize::from(spoil(repeated));
+        let jitter = faults.jitter.mul_f64(f64::from(u32::try_from(next(&mut self.random) % 1_000).unwrap()) / 1_000.0);
+        let late = if impair(reordered) { faults.reorder_delay } else { Duration::ZERO };
+        let wait = queued + faults.delay + jitter + late;
+        let times = 1 + usize::from(impair(duplicated));
         if wait.is_zero() {
             for _ in 0..times {
                 let _ = by.try_send_to(datagram, to);

@@ -3,18 +3,20 @@
 //! A crash erases the node's memory. Its disk either survives completely or is lost completely.
 
 use super::{
-    rules::{Action, Heal, Steps},
+    rules::{Action, MergeRules, Steps},
     state::{NONE, Node, Publish, Replica, State},
 };
 
-impl Heal {
+impl MergeRules {
     /// Adds the steps that start the partition, end it, or crash a node.
     pub(super) fn fail(&self, state: &State, steps: &mut Steps) {
-        if state.cut != 0 {
-            steps.push((Action::Reunite, State { cut: 0, ..*state }));
-        } else if state.cuts == 0 {
+        if state.partition != 0 {
+            steps.push((Action::EndPartition, State { partition: 0, ..*state }));
+        } else if state.partitions == 0 {
             let sides = (2..1 << self.bounds.nodes).step_by(2);
-            steps.extend(sides.map(|side| (Action::Cut { side }, State { cut: side, cuts: 1, ..*state })));
+            steps.extend(
+                sides.map(|side| (Action::Partition { side }, State { partition: side, partitions: 1, ..*state })),
+            );
         }
         for node in (0..self.bounds.nodes).filter(|_| state.crashes < self.bounds.crashes) {
             let disk = state.node(node).disk | state.node(node).stored();
@@ -23,7 +25,7 @@ impl Heal {
                 let mut next = crashed(state, node, 0);
                 // The durability guarantee ends for unreplicated messages on the lost disk, and for messages that no
                 // node holds.
-                next.public &= !(disk & next.lone) & next.held();
+                next.committed &= !(disk & next.unreplicated) & next.held();
                 steps.push((Action::Crash { node, disk: false }, next));
             }
         }
@@ -40,7 +42,7 @@ fn crashed(state: &State, node: u8, disk: u8) -> State {
         other.replica = if other.replica == Replica::Is(node) { Replica::Dead } else { other.replica };
     }
     for publish in next.publishes.iter_mut().filter(|publish| publish.by == node) {
-        *publish = Publish::ANSWERED;
+        *publish = Publish::DONE;
     }
     next
 }

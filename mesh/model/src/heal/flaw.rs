@@ -4,35 +4,35 @@
 
 /// A bug injected into one rule.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Flaw {
+pub(crate) enum Bug {
     /// Messages merged from a yielding owner are always delivered as new.
-    PastIsNews,
+    HistoryDeliveredAsNew,
     /// An owner does not track the nodes that left it for another lineage.
     LeaversAreForgotten,
     /// An owner delivers a publish as new although it was sent to another lineage before.
-    ElsewhereIsForgotten,
+    EarlierSendIsForgotten,
     /// A node that joins an owner starts at a position before the messages merged into that owner.
-    NewcomersAreEarly,
+    JoinBeforeMergedFrames,
     /// A merged message loses its publish id.
-    AnotherName,
+    PublishIdIsLost,
     /// An owner steps down as soon as the other owner has appended its messages, before they are committed.
-    GoesOverEarly,
+    StepsDownEarly,
     /// A yielding successor merges only the frames that it committed itself.
-    HeirBringsItsDisk,
+    InheritedFramesNotMerged,
     /// A node discards the messages on its disk when it subscribes to an owner.
     DiskIsForgotten,
 }
 
-impl Flaw {
+impl Bug {
     /// Every injected bug.
-    pub(crate) const ALL: [Flaw; 8] = [
-        Flaw::PastIsNews,
-        Flaw::LeaversAreForgotten,
-        Flaw::ElsewhereIsForgotten,
-        Flaw::NewcomersAreEarly,
-        Flaw::AnotherName,
-        Flaw::GoesOverEarly,
-        Flaw::HeirBringsItsDisk,
-        Flaw::DiskIsForgotten,
+    pub(crate) const ALL: [Bug; 8] = [
+        Bug::HistoryDeliveredAsNew,
+        Bug::LeaversAreForgotten,
+        Bug::EarlierSendIsForgotten,
+        Bug::JoinBeforeMergedFrames,
+        Bug::PublishIdIsLost,
+        Bug::StepsDownEarly,
+        Bug::InheritedFramesNotMerged,
+        Bug::DiskIsForgotten,
     ];
 }

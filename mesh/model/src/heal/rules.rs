@@ -6,8 +6,8 @@
 //! - A node leaves an owner only if that owner is unreachable, has crashed, or has joined another lineage first.
 
 use super::{
-    flaw::Flaw,
-    showing::{keep, show},
+    flaw::Bug,
+    showing::{commit, receive},
     state::{Entry, Log, MESSAGES, NODES, NONE, Node, Publish, Replica, Role, State},
 };
 
@@ -23,9 +23,9 @@ pub(crate) struct Bounds {
 
 /// The merge model, optionally with one injected bug.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Heal {
+pub(crate) struct MergeRules {
     pub(crate) bounds: Bounds,
-    pub(crate) flaw: Option<Flaw>,
+    pub(crate) bug: Option<Bug>,
 }
 
 /// One step of the merge model.
@@ -36,13 +36,13 @@ pub(crate) enum Action {
         message: u8,
         arrives: bool,
     },
-    Answer {
+    Reply {
         message: u8,
     },
-    Copy {
+    Replicate {
         node: u8,
     },
-    Show {
+    Commit {
         node: u8,
     },
     Deliver {
@@ -59,27 +59,27 @@ pub(crate) enum Action {
         node: u8,
     },
     /// `node` subscribes to `owner`; `behind` is set if its previous owner joined that lineage first.
-    Follow {
+    Subscribe {
         node: u8,
         owner: u8,
         behind: bool,
     },
-    Bring {
+    Merge {
         node: u8,
         to: u8,
         message: u8,
     },
-    GoOver {
+    StepDown {
         node: u8,
         to: u8,
     },
     Offer {
         node: u8,
     },
-    Cut {
+    Partition {
         side: u8,
     },
-    Reunite,
+    EndPartition,
     /// The node loses its memory. Its disk survives if `disk` is set.
     Crash {
         node: u8,
@@ -90,29 +90,29 @@ pub(crate) enum Action {
 /// The steps possible in one state, each with its resulting state.
 pub(crate) type Steps = Vec<(Action, State)>;
 
-impl Heal {
-    pub(super) fn has(&self, flaw: Flaw) -> bool {
-        self.flaw == Some(flaw)
+impl MergeRules {
+    pub(super) fn has(&self, bug: Bug) -> bool {
+        self.bug == Some(bug)
     }
 
     /// The initial state: one lineage with node 0 as owner, node 1 as replica and the other nodes as subscribers.
     pub(super) fn first(&self) -> State {
-        let follower = Node { lineage: 0, owner: 0, ..Node::EMPTY };
-        let mut nodes = [follower; NODES];
-        nodes[0] = Node { role: Role::Leads, replica: Replica::Is(1), ..follower };
-        nodes[1].role = Role::Copies;
-        let publishes = [Publish::ANSWERED; MESSAGES];
+        let subscriber = Node { lineage: 0, owner: 0, ..Node::EMPTY };
+        let mut nodes = [subscriber; NODES];
+        nodes[0] = Node { role: Role::Owner, replica: Replica::Is(1), ..subscriber };
+        nodes[1].role = Role::Replica;
+        let publishes = [Publish::DONE; MESSAGES];
         State {
             nodes,
             size: self.bounds.nodes,
             publishes,
             published: 0,
             lineages: 1,
-            cut: 0,
-            cuts: 0,
+            partition: 0,
+            partitions: 0,
             crashes: 0,
-            public: 0,
-            lone: 0,
+            committed: 0,
+            unreplicated: 0,
             repeated: false,
         }
     }
@@ -122,19 +122,19 @@ impl Heal {
         steps.clear();
         for node in 0..self.bounds.nodes {
             self.publish(state, node, steps);
-            keep(state, node, steps);
-            show(state, node, steps);
+            receive(state, node, steps);
+            commit(state, node, steps);
             self.take_over(state, node, steps);
             self.replace(state, node, steps);
             self.begin(state, node, steps);
             for other in (0..self.bounds.nodes).filter(|other| *other != node && state.reaches(node, *other)) {
-                self.follow(state, node, other, steps);
-                self.bring(state, node, other, steps);
+                self.subscribe(state, node, other, steps);
+                self.merge(state, node, other, steps);
             }
             offer(state, node, steps);
         }
         self.fail(state, steps);
-        steps.iter_mut().for_each(|(_, next)| next.tidy());
+        steps.iter_mut().for_each(|(_, next)| next.abort_stale_merges());
     }
 
     /// A publisher sends a message to the owner that it knows, for the first time or as a retry. The message may be
@@ -145,7 +145,7 @@ impl Heal {
             return;
         }
         let leads = state.node(owner);
-        let hears = leads.role == Role::Leads && leads.lineage == lineage && state.reaches(node, owner);
+        let receives = leads.role == Role::Owner && leads.lineage == lineage && state.reaches(node, owner);
         for message in 0..self.bounds.messages.min(state.published + 1) {
             let is_new = message == state.published;
             let publish = state.publishes[usize::from(message)];
@@ -159,52 +159,52 @@ impl Heal {
                 sent.publishes[usize::from(message)].sent |= 1 << lineage;
                 steps.push((Action::Send { node, message, arrives: false }, sent));
             }
-            if hears && leads.into == NONE && leads.log.all() >> message & 1 == 0 {
+            if receives && leads.merging_into == NONE && leads.log.all() >> message & 1 == 0 {
                 let mut next = sent;
-                next.node_mut(owner).log.push(self.stamp(message, lineage, publish));
+                next.node_mut(owner).log.push(self.entry(message, lineage, publish));
                 steps.push((Action::Send { node, message, arrives: true }, next));
             }
-            if hears && !is_new && leads.log.messages(0..at.min(leads.shown)) >> message & 1 == 1 {
+            if receives && !is_new && leads.log.messages(0..at.min(leads.committed)) >> message & 1 == 1 {
                 let mut next = *state;
-                next.publishes[usize::from(message)] = Publish::ANSWERED;
-                steps.push((Action::Answer { message }, next));
+                next.publishes[usize::from(message)] = Publish::DONE;
+                steps.push((Action::Reply { message }, next));
             }
         }
     }
 
     /// The log entry for a publish. It is history if it was also sent to another lineage, which may have delivered it.
-    fn stamp(&self, message: u8, lineage: u8, publish: Publish) -> Entry {
+    fn entry(&self, message: u8, lineage: u8, publish: Publish) -> Entry {
         let others = publish.sent & !(1 << lineage);
         let doubt = if others.count_ones() == 1 { u8::try_from(others.trailing_zeros()).unwrap_or(NONE) } else { NONE };
-        Entry { message, past: others != 0 && !self.has(Flaw::ElsewhereIsForgotten), doubt }
+        Entry { message, history_only: others != 0 && !self.has(Bug::EarlierSendIsForgotten), earlier_lineage: doubt }
     }
 
     /// A replica takes over within its lineage and picks a subscriber as the new replica.
     fn take_over(&self, state: &State, node: u8, steps: &mut Steps) {
         let Node { role, lineage, owner, fenced, log, base, at, .. } = *state.node(node);
-        if role != Role::Copies || fenced || log.len() < base || !state.is_orphan(node) {
+        if role != Role::Replica || fenced || log.len() < base || !state.is_orphan(node) {
             return;
         }
-        if let Some(with) = self.follower(state, node, lineage) {
+        if let Some(with) = self.subscriber(state, node, lineage) {
             let mut next = *state;
             if owner != NONE {
                 next.node_mut(owner).fenced = true;
             }
             let me = next.node_mut(node);
-            (me.role, me.owner, me.replica) = (Role::Leads, node, Replica::Is(with));
-            (me.shown, me.base, me.parted) = (at, log.len(), log.len());
-            next.node_mut(with).copy(node, log.truncated(at), log.len());
+            (me.role, me.owner, me.replica) = (Role::Owner, node, Replica::Is(with));
+            (me.committed, me.base, me.delivered_elsewhere) = (at, log.len(), log.len());
+            next.node_mut(with).become_replica(node, log.truncated(at), log.len());
             steps.push((Action::TakeOver { node }, next));
         }
     }
 
     /// An owner whose replica is missing or does not respond picks a new one.
     fn replace(&self, state: &State, node: u8, steps: &mut Steps) {
-        let Node { lineage, replica, log, shown, base, into, .. } = *state.node(node);
-        if !state.leads(node) || into != NONE || state.is_copied(node) {
+        let Node { lineage, replica, log, committed, base, merging_into: into, .. } = *state.node(node);
+        if !state.leads(node) || into != NONE || state.has_replica(node) {
             return;
         }
-        if let Some(with) = self.follower(state, node, lineage) {
+        if let Some(with) = self.subscriber(state, node, lineage) {
             let mut next = *state;
             if let Replica::Is(before) = replica
                 && state.node(before).owner == node
@@ -212,30 +212,30 @@ impl Heal {
                 next.node_mut(before).fenced = true;
             }
             next.node_mut(node).replica = Replica::Is(with);
-            next.node_mut(with).copy(node, log.truncated(shown), base);
+            next.node_mut(with).become_replica(node, log.truncated(committed), base);
             steps.push((Action::Replace { node, with }, next));
         }
     }
 
     /// A reachable node in the same lineage that is neither owner nor replica.
-    fn follower(&self, state: &State, node: u8, lineage: u8) -> Option<u8> {
-        let follows = |other: &u8| state.node(*other).role == Role::Follows && state.node(*other).lineage == lineage;
+    fn subscriber(&self, state: &State, node: u8, lineage: u8) -> Option<u8> {
+        let follows = |other: &u8| state.node(*other).role == Role::Subscriber && state.node(*other).lineage == lineage;
         (0..self.bounds.nodes).filter(|other| *other != node && state.reaches(node, *other)).find(follows)
     }
 
     /// A node starts a new lineage alone.
     fn begin(&self, state: &State, node: u8, steps: &mut Steps) {
-        let Node { role, lineage, fenced, into, at, .. } = *state.node(node);
+        let Node { role, lineage, fenced, merging_into: into, at, .. } = *state.node(node);
         let owners = || (0..self.bounds.nodes).filter(|other| state.leads(*other) && state.reaches(node, *other));
         // A node that can reach an owner of its lineage stays in that lineage.
         let ended = || owners().all(|owner| state.node(owner).lineage != lineage);
-        let leads_or_may = |other: &u8| state.node(*other).role != Role::Follows && state.reaches(node, *other);
+        let leads_or_may = |other: &u8| state.node(*other).role != Role::Subscriber && state.reaches(node, *other);
         let may = match role {
-            Role::Leads if fenced => ended(),
+            Role::Owner if fenced => ended(),
             // All other voters may be unreachable.
-            Role::Leads => into == NONE && state.node(node).replica != Replica::Alone && !state.is_copied(node),
-            Role::Copies => (fenced || state.is_orphan(node)) && ended(),
-            Role::Follows => state.is_orphan(node) && !(0..self.bounds.nodes).any(|other| leads_or_may(&other)),
+            Role::Owner => into == NONE && state.node(node).replica != Replica::Alone && !state.has_replica(node),
+            Role::Replica => (fenced || state.is_orphan(node)) && ended(),
+            Role::Subscriber => state.is_orphan(node) && !(0..self.bounds.nodes).any(|other| leads_or_may(&other)),
         };
         if !may || state.lineages >= self.bounds.lineages {
             return;
@@ -243,24 +243,25 @@ impl Heal {
         let mut next = *state;
         self.leave(&mut next, node);
         let me = next.node_mut(node);
-        if role != Role::Leads {
+        if role != Role::Owner {
             // This node does not know which members received these frames from the previous owner.
-            (me.shown, me.parted) = (at.min(me.log.len()), me.log.len());
+            (me.committed, me.delivered_elsewhere) = (at.min(me.log.len()), me.log.len());
         }
-        let (shown, parted) = (me.shown, me.parted);
-        for (entry, place) in me.log.behind(shown).iter_mut().zip(shown..) {
-            entry.past |= place < parted;
+        let (committed, parted) = (me.committed, me.delivered_elsewhere);
+        for (entry, index) in me.log.tail_mut(committed).iter_mut().zip(committed..) {
+            entry.history_only |= index < parted;
         }
         if me.log.len() == 0 {
             // The node loads the messages from its disk before it appends new ones.
             for message in (0..self.bounds.messages).filter(|message| me.disk >> message & 1 == 1) {
-                me.log.push(Entry { message, past: true, doubt: NONE });
+                me.log.push(Entry { message, history_only: true, earlier_lineage: NONE });
             }
-            (me.shown, me.parted, me.disk) = (me.log.len(), me.log.len(), 0);
+            (me.committed, me.delivered_elsewhere, me.disk) = (me.log.len(), me.log.len(), 0);
         }
-        (me.role, me.owner, me.lineage, me.fenced) = (Role::Leads, node, state.lineages, false);
-        (me.replica, me.at, me.parted) = (Replica::Alone, me.shown, me.parted.max(me.shown));
-        me.base = if self.has(Flaw::NewcomersAreEarly) { 0 } else { me.log.len() };
+        (me.role, me.owner, me.lineage, me.fenced) = (Role::Owner, node, state.lineages, false);
+        (me.replica, me.at, me.delivered_elsewhere) =
+            (Replica::Alone, me.committed, me.delivered_elsewhere.max(me.committed));
+        me.base = if self.has(Bug::JoinBeforeMergedFrames) { 0 } else { me.log.len() };
         next.lineages += 1;
         steps.push((Action::Begin { node }, next));
     }
@@ -268,79 +269,80 @@ impl Heal {
     /// A node subscribes to an owner. This is always allowed within a lineage. Across lineages, the node must hold
     /// nothing that would be lost, and its previous owner must not be able to merge messages that its member already
     /// received.
-    fn follow(&self, state: &State, node: u8, owner: u8, steps: &mut Steps) {
+    fn subscribe(&self, state: &State, node: u8, owner: u8, steps: &mut Steps) {
         let (me, other) = (state.node(node), state.node(owner));
         let same = me.lineage == other.lineage;
         let orphan = state.is_orphan(node);
         let went = !orphan && (me.owner == owner || state.node(me.owner).owner == owner);
         let may = match me.role {
             _ if same => me.owner != owner || me.fenced,
-            Role::Leads => false,
-            Role::Copies => went,
-            Role::Follows => orphan || went,
+            Role::Owner => false,
+            Role::Replica => went,
+            Role::Subscriber => orphan || went,
         };
-        if !may || !state.leads(owner) || state.leads(node) || (!same && other.shown < other.base) {
+        if !may || !state.leads(owner) || state.leads(node) || (!same && other.committed < other.base) {
             return;
         }
-        let (lineage, at) = (other.lineage, if same { me.at } else { other.shown });
+        let (lineage, at) = (other.lineage, if same { me.at } else { other.committed });
         let mut next = *state;
         self.leave(&mut next, node);
-        next.node_mut(node).follow(owner, lineage, at);
+        next.node_mut(node).subscribe(owner, lineage, at);
         // Pending publishes are resent before anything else is received.
         for publish in next.publishes.iter_mut().filter(|publish| publish.by == node) {
             publish.sent |= 1 << lineage;
         }
-        if self.has(Flaw::DiskIsForgotten) {
+        if self.has(Bug::DiskIsForgotten) {
             next.node_mut(node).disk = 0;
         }
-        steps.push((Action::Follow { node, owner, behind: went && !same }, next));
+        steps.push((Action::Subscribe { node, owner, behind: went && !same }, next));
     }
 
     /// Records at the old owner how far the leaving node has read. The owner detects this, or is notified, before it
     /// yields.
     fn leave(&self, state: &mut State, node: u8) {
         let Node { owner, lineage, at, .. } = *state.node(node);
-        if ![NONE, node].contains(&owner) && !self.has(Flaw::LeaversAreForgotten) {
+        if ![NONE, node].contains(&owner) && !self.has(Bug::LeaversAreForgotten) {
             let left = state.node_mut(owner);
-            if left.role == Role::Leads && left.lineage == lineage {
-                left.parted = left.parted.max(at);
+            if left.role == Role::Owner && left.lineage == lineage {
+                left.delivered_elsewhere = left.delivered_elsewhere.max(at);
             }
         }
     }
 
     /// An owner yields to the owner of another lineage: it sends the frames that the other lacks, and steps down once
     /// they are all committed there.
-    fn bring(&self, state: &State, node: u8, to: u8, steps: &mut Steps) {
+    fn merge(&self, state: &State, node: u8, to: u8, steps: &mut Steps) {
         let (me, other) = (state.node(node), state.node(to));
-        let may = state.leads(node) && state.leads(to) && me.lineage != other.lineage && other.into == NONE;
-        if !may || ![NONE, to].contains(&me.into) || me.disk != 0 {
+        let may = state.leads(node) && state.leads(to) && me.lineage != other.lineage && other.merging_into == NONE;
+        if !may || ![NONE, to].contains(&me.merging_into) || me.disk != 0 {
             return;
         }
         // Frames that the previous owner may have committed are not on this node's disk until they are committed again.
-        let upto = if self.has(Flaw::HeirBringsItsDisk) { me.shown } else { me.heritage() };
-        let (mine, theirs) = (me.log.messages(0..upto), other.log.all());
-        let again = self.has(Flaw::AnotherName) && me.into == NONE;
-        let lacks = |entry: &Entry| again || theirs >> entry.message & 1 == 0;
-        let shown = me.log.entries().iter().zip(0..upto);
-        if let Some((entry, place)) = shown.into_iter().find(|(entry, _)| lacks(entry)) {
-            let settled = entry.doubt == other.lineage && place >= me.parted;
-            let past = (place < me.parted || (entry.past && !settled)) && !self.has(Flaw::PastIsNews);
+        let upto = if self.has(Bug::InheritedFramesNotMerged) { me.committed } else { me.maybe_committed() };
+        let (own_messages, other_messages) = (me.log.messages(0..upto), other.log.all());
+        let again = self.has(Bug::PublishIdIsLost) && me.merging_into == NONE;
+        let lacks = |entry: &Entry| again || other_messages >> entry.message & 1 == 0;
+        let committed = me.log.entries().iter().zip(0..upto);
+        if let Some((entry, index)) = committed.into_iter().find(|(entry, _)| lacks(entry)) {
+            let settled = entry.earlier_lineage == other.lineage && index >= me.delivered_elsewhere;
+            let past = (index < me.delivered_elsewhere || (entry.history_only && !settled))
+                && !self.has(Bug::HistoryDeliveredAsNew);
             let mut next = *state;
-            next.node_mut(node).into = to;
+            next.node_mut(node).merging_into = to;
             let other = next.node_mut(to);
-            other.log.push(Entry { message: entry.message, past, doubt: NONE });
-            if !past && !self.has(Flaw::NewcomersAreEarly) {
+            other.log.push(Entry { message: entry.message, history_only: past, earlier_lineage: NONE });
+            if !past && !self.has(Bug::JoinBeforeMergedFrames) {
                 other.base = other.log.len();
             }
-            steps.push((Action::Bring { node, to, message: entry.message }, next));
+            steps.push((Action::Merge { node, to, message: entry.message }, next));
             return;
         }
-        let there = if self.has(Flaw::GoesOverEarly) { theirs } else { other.log.messages(0..other.shown) };
-        if mine & !there == 0 && other.shown >= other.base {
+        let there = if self.has(Bug::StepsDownEarly) { other_messages } else { other.log.messages(0..other.committed) };
+        if own_messages & !there == 0 && other.committed >= other.base {
             let mut next = *state;
-            next.node_mut(node).follow(to, other.lineage, other.shown);
+            next.node_mut(node).subscribe(to, other.lineage, other.committed);
             next.node_mut(node).disk = 0;
-            steps.push((Action::GoOver { node, to }, next));
+            steps.push((Action::StepDown { node, to }, next));
         }
     }
 }
@@ -352,13 +354,13 @@ fn offer(state: &State, node: u8, steps: &mut Steps) {
     if disk == 0 || state.is_orphan(node) || !state.leads(owner) || state.node(owner).lineage != lineage {
         return;
     }
-    let Node { log, shown, into, .. } = *state.node(owner);
+    let Node { log, committed, merging_into: into, .. } = *state.node(owner);
     let mut next = *state;
-    if disk & !log.messages(0..shown) == 0 {
+    if disk & !log.messages(0..committed) == 0 {
         next.node_mut(node).disk = 0;
     } else if disk & !log.all() != 0 && into == NONE {
         let message = u8::try_from((disk & !log.all()).trailing_zeros()).unwrap_or(NONE);
-        next.node_mut(owner).log.push(Entry { message, past: true, doubt: NONE });
+        next.node_mut(owner).log.push(Entry { message, history_only: true, earlier_lineage: NONE });
     } else {
         return;
     }
@@ -367,7 +369,7 @@ fn offer(state: &State, node: u8, steps: &mut Steps) {
 
 impl Node {
     /// Becomes the replica of `owner`. Frames up to `base` may have been committed before.
-    fn copy(&mut self, owner: u8, log: Log, base: u8) {
-        (self.role, self.owner, self.fenced, self.log, self.base) = (Role::Copies, owner, false, log, base);
+    fn become_replica(&mut self, owner: u8, log: Log, base: u8) {
+        (self.role, self.owner, self.fenced, self.log, self.base) = (Role::Replica, owner, false, log, base);
     }
 }

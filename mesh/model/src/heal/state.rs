@@ -17,10 +17,10 @@ pub(crate) const NONE: u8 = u8::MAX;
 pub(crate) struct Entry {
     pub(crate) message: u8,
     /// The message is history only: members receive a gap instead of it.
-    pub(crate) past: bool,
+    pub(crate) history_only: bool,
     /// The lineage that the message was sent to before, if there is exactly one. Its owner knows whether it was
     /// committed there.
-    pub(crate) doubt: u8,
+    pub(crate) earlier_lineage: u8,
 }
 
 /// An owner's log, or a replica's copy of it. It has one spare entry so that a duplicate can be detected.
@@ -36,7 +36,7 @@ impl Log {
     }
 
     /// The entries from index `from` on.
-    pub(crate) fn behind(&mut self, from: u8) -> &mut [Entry] {
+    pub(crate) fn tail_mut(&mut self, from: u8) -> &mut [Entry] {
         &mut self.entries[usize::from(from.min(self.len))..usize::from(self.len)]
     }
 
@@ -56,9 +56,9 @@ impl Log {
     }
 
     /// The messages at these indices, as a bit set.
-    pub(crate) fn messages(&self, places: Range<u8>) -> u8 {
-        let places = usize::from(places.start)..usize::from(places.end.min(self.len));
-        self.entries[places].iter().fold(0, |all, entry| all | 1 << entry.message)
+    pub(crate) fn messages(&self, indices: Range<u8>) -> u8 {
+        let indices = usize::from(indices.start)..usize::from(indices.end.min(self.len));
+        self.entries[indices].iter().fold(0, |all, entry| all | 1 << entry.message)
     }
 
     pub(crate) fn all(&self) -> u8 {
@@ -70,11 +70,11 @@ impl Log {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Role {
     /// The node appends frames to the log.
-    Leads,
+    Owner,
     /// The node stores a copy of its owner's log.
-    Copies,
+    Replica,
     /// The node only delivers committed frames to its member.
-    Follows,
+    Subscriber,
 }
 
 /// The node that must hold a frame before the owner commits it.
@@ -100,18 +100,18 @@ pub(crate) struct Node {
     /// The log of an owner or a replica.
     pub(crate) log: Log,
     /// For an owner: the commit position.
-    pub(crate) shown: u8,
+    pub(crate) committed: u8,
     /// Frames up to this position may have been committed by an earlier owner.
     pub(crate) base: u8,
     /// For an owner: frames up to this position may have been delivered to members that are now in another lineage.
-    pub(crate) parted: u8,
+    pub(crate) delivered_elsewhere: u8,
     pub(crate) replica: Replica,
     /// For an owner: the other owner that it is merging its log into.
-    pub(crate) into: u8,
+    pub(crate) merging_into: u8,
     /// The member's position in the lineage.
     pub(crate) at: u8,
     /// The messages delivered to the member, as a bit set.
-    pub(crate) given: u8,
+    pub(crate) delivered: u8,
     /// Messages on disk that have not been offered to an owner yet, as a bit set.
     pub(crate) disk: u8,
 }
@@ -119,40 +119,40 @@ pub(crate) struct Node {
 impl Node {
     /// A node that just started.
     pub(crate) const EMPTY: Node = Node {
-        role: Role::Follows,
+        role: Role::Subscriber,
         lineage: NONE,
         owner: NONE,
         fenced: false,
-        log: Log { entries: [Entry { message: 0, past: false, doubt: 0 }; MESSAGES + 1], len: 0 },
-        shown: 0,
+        log: Log { entries: [Entry { message: 0, history_only: false, earlier_lineage: 0 }; MESSAGES + 1], len: 0 },
+        committed: 0,
         base: 0,
-        parted: 0,
+        delivered_elsewhere: 0,
         replica: Replica::Alone,
-        into: NONE,
+        merging_into: NONE,
         at: 0,
-        given: 0,
+        delivered: 0,
         disk: 0,
     };
 
     /// The messages of the node's log that are on its disk.
     pub(crate) fn stored(&self) -> u8 {
         match self.role {
-            Role::Leads => self.log.messages(0..self.shown),
+            Role::Owner => self.log.messages(0..self.committed),
             // A replica stores only the frames that it knows to be committed.
-            Role::Copies => self.log.messages(0..self.at),
-            Role::Follows => 0,
+            Role::Replica => self.log.messages(0..self.at),
+            Role::Subscriber => 0,
         }
     }
 
     /// For an owner: the position up to which it or its predecessor committed frames.
-    pub(crate) fn heritage(&self) -> u8 {
-        self.shown.max(self.parted)
+    pub(crate) fn maybe_committed(&self) -> u8 {
+        self.committed.max(self.delivered_elsewhere)
     }
 
     /// Subscribes to `owner`. The messages stored so far stay on disk, because no other node may have them.
-    pub(crate) fn follow(&mut self, owner: u8, lineage: u8, at: u8) {
-        let (given, disk) = (self.given, self.disk | self.stored());
-        *self = Node { owner, lineage, at, given, disk, ..Node::EMPTY };
+    pub(crate) fn subscribe(&mut self, owner: u8, lineage: u8, at: u8) {
+        let (delivered, disk) = (self.delivered, self.disk | self.stored());
+        *self = Node { owner, lineage, at, delivered, disk, ..Node::EMPTY };
     }
 }
 
@@ -167,7 +167,7 @@ pub(crate) struct Publish {
 
 impl Publish {
     /// A publish that is not pending.
-    pub(crate) const ANSWERED: Publish = Publish { by: NONE, sent: 0 };
+    pub(crate) const DONE: Publish = Publish { by: NONE, sent: 0 };
 }
 
 /// One state of the merge model.
@@ -180,13 +180,13 @@ pub(crate) struct State {
     pub(crate) published: u8,
     pub(crate) lineages: u8,
     /// The nodes on one side of the partition, as a bit set; 0 if there is no partition.
-    pub(crate) cut: u8,
-    pub(crate) cuts: u8,
+    pub(crate) partition: u8,
+    pub(crate) partitions: u8,
     pub(crate) crashes: u8,
     /// The messages committed in any lineage, as a bit set.
-    pub(crate) public: u8,
+    pub(crate) committed: u8,
     /// The committed messages that were never replicated. They are lost if their owner's disk is lost.
-    pub(crate) lone: u8,
+    pub(crate) unreplicated: u8,
     /// A message was delivered to the same member twice.
     pub(crate) repeated: bool,
 }
@@ -206,12 +206,12 @@ impl State {
     }
 
     pub(crate) fn reaches(&self, one: u8, other: u8) -> bool {
-        (self.cut >> one ^ self.cut >> other) & 1 == 0
+        (self.partition >> one ^ self.partition >> other) & 1 == 0
     }
 
     /// Whether `node` is an owner that has not been fenced.
     pub(crate) fn leads(&self, node: u8) -> bool {
-        self.node(node).role == Role::Leads && !self.node(node).fenced
+        self.node(node).role == Role::Owner && !self.node(node).fenced
     }
 
     /// Whether the owner of `node` has crashed or is unreachable.
@@ -221,32 +221,32 @@ impl State {
     }
 
     /// Whether `node` has a reachable replica that accepts its frames.
-    pub(crate) fn is_copied(&self, node: u8) -> bool {
+    pub(crate) fn has_replica(&self, node: u8) -> bool {
         let Node { replica: Replica::Is(replica), lineage, .. } = *self.node(node) else { return false };
         let copy = self.node(replica);
-        let copies = copy.role == Role::Copies && copy.owner == node && copy.lineage == lineage && !copy.fenced;
+        let copies = copy.role == Role::Replica && copy.owner == node && copy.lineage == lineage && !copy.fenced;
         copies && self.reaches(node, replica)
     }
 
     /// Aborts each merge whose target is no longer a reachable owner, as every node eventually would.
-    pub(crate) fn tidy(&mut self) {
+    pub(crate) fn abort_stale_merges(&mut self) {
         for node in 0..self.nodes.len() {
-            let into = self.nodes[node].into;
+            let into = self.nodes[node].merging_into;
             let node = u8::try_from(node).unwrap_or(NONE);
-            if into != NONE && !(self.leads(into) && self.node(into).into == NONE && self.reaches(node, into)) {
-                self.node_mut(node).into = NONE;
+            if into != NONE && !(self.leads(into) && self.node(into).merging_into == NONE && self.reaches(node, into)) {
+                self.node_mut(node).merging_into = NONE;
             }
         }
     }
 
     /// Delivers `entry` to the member of `node` and advances the member's position.
-    pub(crate) fn give(&mut self, node: u8, entry: Entry) {
+    pub(crate) fn deliver(&mut self, node: u8, entry: Entry) {
         let me = self.node_mut(node);
         let bit = 1 << entry.message;
         me.at += 1;
-        if !entry.past {
-            let again = me.given & bit != 0;
-            me.given |= bit;
+        if !entry.history_only {
+            let again = me.delivered & bit != 0;
+            me.delivered |= bit;
             self.repeated |= again;
         }
     }
@@ -254,18 +254,35 @@ impl State {
     /// A hash of the state.
     pub(crate) fn fingerprint(&self) -> u64 {
         let mut bytes = Vec::with_capacity(128);
-        bytes.extend([self.published, self.lineages, self.cut, self.cuts, self.crashes, self.public]);
-        bytes.extend([self.lone, u8::from(self.repeated)]);
+        bytes.extend([self.published, self.lineages, self.partition, self.partitions, self.crashes, self.committed]);
+        bytes.extend([self.unreplicated, u8::from(self.repeated)]);
         for node in &self.nodes {
             let replica = match node.replica {
                 Replica::Alone => NONE,
                 Replica::Is(node) => node,
                 Replica::Dead => NONE - 1,
             };
-            bytes.extend([node.role as u8 | u8::from(node.fenced) << 2, node.lineage, node.owner, replica, node.into]);
-            bytes.extend([node.shown, node.base, node.parted, node.at, node.given, node.disk, node.log.len]);
+            bytes.extend([
+                node.role as u8 | u8::from(node.fenced) << 2,
+                node.lineage,
+                node.owner,
+                replica,
+                node.merging_into,
+            ]);
+            bytes.extend([
+                node.committed,
+                node.base,
+                node.delivered_elsewhere,
+                node.at,
+                node.delivered,
+                node.disk,
+                node.log.len,
+            ]);
             bytes.extend(
-                node.log.entries().iter().flat_map(|entry| [entry.message | u8::from(entry.past) << 4, entry.doubt]),
+                node.log
+                    .entries()
+                    .iter()
+                    .flat_map(|entry| [entry.message | u8::from(entry.history_only) << 4, entry.earlier_lineage]),
             );
         }
         bytes.extend(self.publishes.iter().flat_map(|publish| [publish.by, publish.sent]));

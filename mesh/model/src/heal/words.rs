@@ -4,15 +4,15 @@ use super::{rules::Action, state::State};
 use crate::words::name;
 
 /// Describes a step; `state` is its result.
-pub(super) fn told(action: Action, state: &State) -> String {
+pub(super) fn step(action: Action, state: &State) -> String {
     let lineage = |node: u8| state.node(node).lineage;
     let newest = |node: u8| match state.node(node).log.entries().last() {
-        Some(entry) if entry.past => "as history",
+        Some(entry) if entry.history_only => "as history",
         Some(_) | None => "as a new message",
     };
-    let place =
+    let delivery =
         |node: u8| match state.node(state.node(node).owner).log.entries().get(usize::from(state.node(node).at) - 1) {
-            Some(entry) if entry.past => format!("sent a gap instead of message {}", entry.message),
+            Some(entry) if entry.history_only => format!("sent a gap instead of message {}", entry.message),
             Some(entry) => format!("sent message {}", entry.message),
             None => String::new(),
         };
@@ -24,8 +24,8 @@ pub(super) fn told(action: Action, state: &State) -> String {
             let owner = state.node(node).owner;
             format!("{} appends message {message} from {} {}", name(owner), name(node), newest(owner))
         }
-        Action::Answer { message } => format!("the publisher of message {message} learns that it was committed"),
-        Action::Copy { node } => {
+        Action::Reply { message } => format!("the publisher of message {message} learns that it was committed"),
+        Action::Replicate { node } => {
             format!(
                 "{} has replicated {} frames of {}",
                 name(node),
@@ -33,16 +33,16 @@ pub(super) fn told(action: Action, state: &State) -> String {
                 name(state.node(node).owner)
             )
         }
-        Action::Show { node } => format!("{} commits a frame; its own member is {}", name(node), place(node)),
-        Action::Deliver { node } => format!("the member of {} is {}", name(node), place(node)),
+        Action::Commit { node } => format!("{} commits a frame; its own member is {}", name(node), delivery(node)),
+        Action::Deliver { node } => format!("the member of {} is {}", name(node), delivery(node)),
         Action::TakeOver { node } => format!("{} takes over lineage {}", name(node), lineage(node)),
         Action::Replace { node, with } => format!("{} makes {} its replica", name(node), name(with)),
         Action::Begin { node } => format!("{} starts lineage {} alone", name(node), lineage(node)),
-        Action::Follow { node, owner, behind } => {
+        Action::Subscribe { node, owner, behind } => {
             let how = if behind { "follows its owner and" } else { "leaves its owner and" };
             format!("{} {how} subscribes to {} in lineage {}", name(node), name(owner), lineage(node))
         }
-        Action::Bring { node, to, message } => {
+        Action::Merge { node, to, message } => {
             format!(
                 "{} yields and sends message {message} to {}, which appends it {}",
                 name(node),
@@ -50,13 +50,13 @@ pub(super) fn told(action: Action, state: &State) -> String {
                 newest(to)
             )
         }
-        Action::GoOver { node, to } => format!("{} has merged its log and subscribes to {}", name(node), name(to)),
+        Action::StepDown { node, to } => format!("{} has merged its log and subscribes to {}", name(node), name(to)),
         Action::Offer { node } => format!("{} offers the messages on its disk to its owner", name(node)),
-        Action::Cut { side } => {
-            let cut: String = (0..state.size).filter(|node| side >> node & 1 == 1).map(name).collect();
-            format!("the network is partitioned between {cut} and the other nodes")
+        Action::Partition { side } => {
+            let isolated: String = (0..state.size).filter(|node| side >> node & 1 == 1).map(name).collect();
+            format!("the network is partitioned between {isolated} and the other nodes")
         }
-        Action::Reunite => "the partition ends".to_owned(),
+        Action::EndPartition => "the partition ends".to_owned(),
         Action::Crash { node, disk } => {
             format!("{} crashes and restarts {} its disk", name(node), if disk { "with" } else { "without" })
         }

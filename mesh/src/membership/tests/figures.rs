@@ -4,7 +4,7 @@
 
 use std::{collections::BTreeSet, time::Duration};
 
-use super::{Traffic, World, command::argument, everyone, seconds};
+use super::{Traffic, World, all_nodes, command::argument, seconds};
 
 /// The longest time that any measurement waits.
 const LIMIT: Duration = Duration::from_secs(120);
@@ -12,7 +12,7 @@ const LIMIT: Duration = Duration::from_secs(120);
 const IDLE: u64 = 60;
 
 /// The results of one simulated cluster.
-struct Figures {
+struct Results {
     formed: Duration,
     joined: Duration,
     /// For each node, the time until its view dropped the crashed node.
@@ -20,15 +20,15 @@ struct Figures {
     idle: Traffic,
 }
 
-fn measure(nodes: u16, seed: u64) -> Figures {
+fn measure(nodes: u16, seed: u64) -> Results {
     let mut world = World::new(nodes, 0, seed);
-    let formed = world.wait(LIMIT, |world| world.agree(&everyone(nodes))).unwrap_or(LIMIT);
+    let formed = world.wait(LIMIT, |world| world.agree(&all_nodes(nodes))).unwrap_or(LIMIT);
     world.pass(seconds(30));
     let before = world.traffic;
     world.pass(seconds(IDLE));
     let idle = world.traffic.since(before);
     world.start(nodes, 1);
-    let joined = world.wait(LIMIT, |world| world.agree(&everyone(nodes + 1))).unwrap_or(LIMIT);
+    let joined = world.wait(LIMIT, |world| world.agree(&all_nodes(nodes + 1))).unwrap_or(LIMIT);
     world.pass(seconds(30));
     // The new node stays alive, so a cluster of three still has three nodes after the crash.
     let dead = u16::try_from(seed % u64::from(nodes)).unwrap_or(0);
@@ -43,22 +43,22 @@ fn measure(nodes: u16, seed: u64) -> Figures {
         waiting.is_empty()
     });
     noticed.extend(waiting.iter().map(|_| LIMIT));
-    Figures { formed, joined, noticed, idle }
+    Results { formed, joined, noticed, idle }
 }
 
 /// Counts the live processes declared down during `minutes` of packet loss, then measures the time until all nodes
 /// detect a crash.
-fn wronged(nodes: u16, percent: u64, minutes: u64, seed: u64) -> (usize, Duration) {
+fn false_deaths(nodes: u16, percent: u64, minutes: u64, seed: u64) -> (usize, Duration) {
     let mut world = World::new(nodes, percent, seed);
     world.pass(seconds(60 * minutes));
     world.kill(nodes / 2);
-    let took = world.wait(LIMIT, World::is_whole).unwrap_or(LIMIT);
-    (world.deaths.iter().filter(|death| death.of_a_live_one).count(), took)
+    let took = world.wait(LIMIT, World::has_converged).unwrap_or(LIMIT);
+    (world.deaths.iter().filter(|death| death.false_positive).count(), took)
 }
 
 #[test]
 #[ignore = "run by cargo xtask sim members --figures"]
-fn figures() {
+fn convergence() {
     let (most, seeds) = (argument("SIM_NODES", 300_u16), argument("SIM_SEEDS", 5_u64));
     println!(
         "| nodes | convergence after a simultaneous start | join seen by all | crash detected, p50 | … by the \
@@ -66,7 +66,7 @@ fn figures() {
     );
     println!("|---|---|---|---|---|---|---|---|");
     for nodes in [3, 30, 100, 300].into_iter().filter(|nodes| *nodes <= most) {
-        let all: Vec<Figures> = (1..=seeds).map(|seed| measure(nodes, seed)).collect();
+        let all: Vec<Results> = (1..=seeds).map(|seed| measure(nodes, seed)).collect();
         let formed = spread(all.iter().map(|one| one.formed).collect());
         let joined = spread(all.iter().map(|one| one.joined).collect());
         let mut noticed: Vec<Duration> = all.iter().flat_map(|one| one.noticed.clone()).collect();
@@ -101,9 +101,10 @@ fn losses() {
         let mut cells = Vec::new();
         let mut crash = Vec::new();
         for percent in [0, 10, 20, 30] {
-            let told: Vec<(usize, Duration)> = (1..=seeds).map(|seed| wronged(nodes, percent, minutes, seed)).collect();
-            cells.push(told.iter().map(|(deaths, _)| deaths).sum::<usize>().to_string());
-            crash = told.into_iter().map(|(_, took)| took).collect();
+            let results: Vec<(usize, Duration)> =
+                (1..=seeds).map(|seed| false_deaths(nodes, percent, minutes, seed)).collect();
+            cells.push(results.iter().map(|(deaths, _)| deaths).sum::<usize>().to_string());
+            crash = results.into_iter().map(|(_, took)| took).collect();
         }
         println!("| {nodes} | {minutes} x {seeds} | {} | {} |", cells.join(" | "), spread(crash));
     }

@@ -21,13 +21,13 @@ pub(in crate::membership) struct Net {
     /// The probability that a datagram is lost, in percent.
     pub(in crate::membership) loss_percent: u64,
     /// The probability that a datagram is duplicated, in percent.
-    pub(in crate::membership) twice_percent: u64,
+    pub(in crate::membership) duplicate_percent: u64,
     /// The minimum one-way delay.
     pub(in crate::membership) delay: Duration,
     /// The maximum additional random delay. It reorders datagrams if it exceeds their send interval.
     pub(in crate::membership) jitter: Duration,
     /// Blocked directions, as `(from, to)` pairs.
-    pub(in crate::membership) cuts: BTreeSet<(u16, u16)>,
+    pub(in crate::membership) partitions: BTreeSet<(u16, u16)>,
     /// The paused processes and the times at which they resume.
     pub(in crate::membership) paused: BTreeMap<u16, Instant>,
     /// The time since which each link's path has been blocked, keyed by the lower ordinal first.
@@ -38,10 +38,10 @@ impl Net {
     pub(super) fn new(loss_percent: u64) -> Net {
         Net {
             loss_percent,
-            twice_percent: 0,
+            duplicate_percent: 0,
             delay: Duration::from_micros(500),
             jitter: Duration::from_millis(1),
-            cuts: BTreeSet::new(),
+            partitions: BTreeSet::new(),
             paused: BTreeMap::new(),
             blocked_since: BTreeMap::new(),
         }
@@ -49,7 +49,7 @@ impl Net {
 
     /// The delay of each copy of a datagram that arrives.
     pub(super) fn datagram(&self, rng: &mut SplitMix) -> Vec<Duration> {
-        let copies = 1 + u32::from(rng.below(100) < self.twice_percent);
+        let copies = 1 + u32::from(rng.below(100) < self.duplicate_percent);
         let mut arrivals = Vec::new();
         for _ in 0..copies {
             if rng.below(100) >= self.loss_percent {
@@ -75,22 +75,22 @@ impl Net {
     }
 
     /// Whether the path between two nodes is blocked in either direction, which stalls a stream.
-    pub(super) fn is_cut(&self, one: u16, other: u16) -> bool {
-        self.cuts.contains(&(one, other)) || self.cuts.contains(&(other, one))
+    pub(super) fn is_partitioned(&self, one: u16, other: u16) -> bool {
+        self.partitions.contains(&(one, other)) || self.partitions.contains(&(other, one))
     }
 
     /// Whether a link between two nodes carries nothing, because of a partition or a paused process.
     pub(super) fn blocked(&self, one: u16, other: u16, now: Instant) -> bool {
         let stopped = |node| self.paused.get(&node).is_some_and(|until| *until > now);
-        self.is_cut(one, other) || stopped(one) || stopped(other)
+        self.is_partitioned(one, other) || stopped(one) || stopped(other)
     }
 
     /// Partitions `side` from the rest of `all`, in both directions.
     pub(in crate::membership) fn split(&mut self, side: &Side, all: &[u16]) {
         for one in side {
             for other in all.iter().filter(|node| !side.contains(node)) {
-                self.cuts.insert((*one, *other));
-                self.cuts.insert((*other, *one));
+                self.partitions.insert((*one, *other));
+                self.partitions.insert((*other, *one));
             }
         }
     }

@@ -10,7 +10,7 @@ use std::{
 
 use bytes::Bytes;
 
-use super::{Life, address};
+use super::{ProcessId, address};
 use crate::{
     NodeId, Timings, View,
     membership::{Identity, Membership},
@@ -21,11 +21,11 @@ use crate::{
 
 pub(in crate::membership) struct Node {
     pub(in crate::membership) membership: Membership,
-    pub(super) life: Life,
+    pub(super) process: ProcessId,
     pub(super) peers: Peers,
     pub(super) seeds: Seeds,
     /// The linked process of each peer.
-    pub(super) links: BTreeMap<u16, Life>,
+    pub(super) links: BTreeMap<u16, ProcessId>,
     pub(super) linked_generations: BTreeMap<u16, u64>,
     /// The node has left, so declaring it down is not a false positive.
     pub(super) left: bool,
@@ -40,14 +40,14 @@ pub(in crate::membership) struct Node {
 impl Node {
     pub(super) fn new(
         me: Identity,
-        life: Life,
+        process: ProcessId,
         seeds: Vec<String>,
         timings: &Timings,
         rng: &mut SplitMix,
         now: Instant,
     ) -> Node {
         Node {
-            life,
+            process,
             names: seeds.len(),
             peers: Peers::new(me.node, timings, rng.next()),
             seeds: Seeds::new(seeds, timings, [me.addr; 2], rng.next(), now),
@@ -83,22 +83,22 @@ impl Node {
     }
 
     /// Handles a peer's roster, and returns the local roster if the peer requested it.
-    pub(super) fn handle_roster(&mut self, body: Bytes, question: bool, now: Instant) -> Option<Bytes> {
+    pub(super) fn handle_roster(&mut self, body: Bytes, is_request: bool, now: Instant) -> Option<Bytes> {
         self.membership.handle_roster(body, now).ok()?;
-        question.then(|| self.membership.roster())
+        is_request.then(|| self.membership.roster())
     }
 
-    pub(super) fn handle_linked(&mut self, peer: Identity, life: Life, now: Instant) {
+    pub(super) fn handle_linked(&mut self, peer: Identity, process: ProcessId, now: Instant) {
         let node = peer.node;
         self.peers.handle_member(node, peer.generation, peer.addr, true, now);
         self.peers.handle_link_up(node);
-        self.links.insert(node.0, life);
+        self.links.insert(node.0, process);
         self.linked_generations.insert(node.0, peer.generation);
         self.membership.handle_link_up(peer, now);
     }
 
-    pub(super) fn handle_closed(&mut self, (node, life): (u16, Life), now: Instant) {
-        if self.links.get(&node) == Some(&life) {
+    pub(super) fn handle_closed(&mut self, (node, process): (u16, ProcessId), now: Instant) {
+        if self.links.get(&node) == Some(&process) {
             self.links.remove(&node);
             self.linked_generations.remove(&node);
             self.peers.handle_link_down(NodeId(node), now);

@@ -5,17 +5,17 @@
 
 use std::{fmt::Write as _, time::Duration};
 
-use super::{Side, World, address, everyone, seconds};
+use super::{Side, World, address, all_nodes, seconds};
 use crate::rng::SplitMix;
 
 /// Two halves that started separately must converge within this time: one seed refresh with jitter, plus a dial.
-const MET: Duration = Duration::from_secs(90);
+const FIRST_CONTACT: Duration = Duration::from_secs(90);
 /// After the last fault, all pauses and suspicions end within this time.
 const CALM: Duration = Duration::from_secs(20);
 /// All nodes must then converge within this time. Members that are down are retried every ten seconds.
-const HEALED: Duration = Duration::from_secs(25);
+const CONVERGED: Duration = Duration::from_secs(25);
 /// All nodes must detect a crash within this time, even with packet loss.
-const CRASH_KNOWN: Duration = Duration::from_secs(10);
+const CRASH_DETECTED: Duration = Duration::from_secs(10);
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Kind {
@@ -47,42 +47,42 @@ impl Kind {
     }
 
     /// Runs the scenario. Returns the final world, or a description of the failure.
-    pub(super) fn tell(self, nodes: u16, seed: u64) -> Result<World, String> {
-        let told = match self {
+    pub(super) fn run(self, nodes: u16, seed: u64) -> Result<World, String> {
+        let result = match self {
             Kind::Loss(percent) => loss(nodes, percent, seed),
             Kind::Chaos => chaos(nodes, seed),
             Kind::Blink => blink(nodes, seed),
             Kind::Starved => starved(nodes, seed),
             Kind::Islands => islands(nodes, seed),
         };
-        let broken = |why| {
+        let with_replay = |why| {
             format!(
                 "{why}\n  replay: cargo xtask sim members --story {} --nodes {nodes} --first {seed} --seeds 1",
                 self.name()
             )
         };
-        told.map_err(broken)
+        result.map_err(with_replay)
     }
 }
 
 fn loss(nodes: u16, percent: u64, seed: u64) -> Result<World, String> {
     let mut world = World::new(nodes, percent, seed);
-    (world.net.twice_percent, world.net.jitter) = (1, Duration::from_millis(5));
-    whole(&mut world, seconds(30))?;
+    (world.net.duplicate_percent, world.net.jitter) = (1, Duration::from_millis(5));
+    converge(&mut world, seconds(30))?;
     world.pass(seconds(600));
-    nobody_wronged(&world, |_| false)?;
+    no_false_deaths(&world, |_| false)?;
     let dead = u16::try_from(seed % u64::from(nodes)).unwrap_or(0);
     world.kill(dead);
-    whole(&mut world, CRASH_KNOWN)?;
-    nobody_wronged(&world, |_| false)?;
-    nothing_odd(&world)?;
+    converge(&mut world, CRASH_DETECTED)?;
+    no_false_deaths(&world, |_| false)?;
+    check_invariants(&world)?;
     Ok(world)
 }
 
 fn starved(nodes: u16, seed: u64) -> Result<World, String> {
     let mut world = World::new(nodes, 0, seed);
     let mut rng = SplitMix::new(seed ^ 0x57a7);
-    whole(&mut world, seconds(10))?;
+    converge(&mut world, seconds(10))?;
     let starved = pick(&mut rng, nodes);
     for _ in 0..40 {
         // Often the node runs so briefly that its timers fire but it reads no input.
@@ -92,27 +92,27 @@ fn starved(nodes: u16, seed: u64) -> Result<World, String> {
         world.pass(stop + go);
     }
     world.pass(seconds(10));
-    nobody_wronged(&world, |node| node == starved)?;
-    whole(&mut world, HEALED)?;
-    nothing_odd(&world)?;
+    no_false_deaths(&world, |node| node == starved)?;
+    converge(&mut world, CONVERGED)?;
+    check_invariants(&world)?;
     Ok(world)
 }
 
 fn blink(nodes: u16, seed: u64) -> Result<World, String> {
     let mut world = World::new(nodes, 0, seed);
     let mut rng = SplitMix::new(seed ^ 0xb114);
-    whole(&mut world, seconds(10))?;
+    converge(&mut world, seconds(10))?;
     for _ in 0..4 {
         let side: Side = (0..nodes).filter(|node| node % 2 == 0).collect();
-        world.net.split(&side, &everyone(nodes));
+        world.net.split(&side, &all_nodes(nodes));
         world.watch_links();
         world.pass(rng.between(ms(2_500), ms(4_900)));
-        world.net.cuts.clear();
+        world.net.partitions.clear();
         world.watch_links();
-        whole(&mut world, HEALED)?;
+        converge(&mut world, CONVERGED)?;
         world.pass(rng.between(ms(0), seconds(8)));
     }
-    nothing_odd(&world)?;
+    check_invariants(&world)?;
     Ok(world)
 }
 
@@ -121,16 +121,16 @@ fn islands(nodes: u16, seed: u64) -> Result<World, String> {
     let mut rng = SplitMix::new(seed ^ 0x151a);
     // One seed is on each side, so both sides form.
     let side: Side = (0..nodes).filter(|node| node % 2 == 0).collect();
-    world.net.split(&side, &everyone(nodes));
+    world.net.split(&side, &all_nodes(nodes));
     for node in 0..nodes {
         world.start(node, 1);
         world.pass(rng.between(Duration::ZERO, ms(300)));
     }
     world.pass(seconds(20));
-    world.net.cuts.clear();
+    world.net.partitions.clear();
     world.watch_links();
-    whole(&mut world, MET)?;
-    nothing_odd(&world)?;
+    converge(&mut world, FIRST_CONTACT)?;
+    check_invariants(&world)?;
     Ok(world)
 }
 
@@ -145,30 +145,30 @@ struct Chaos {
 }
 
 enum End {
-    Cuts(Vec<(u16, u16)>),
-    Return(u16),
-    Calm,
+    Partition(Vec<(u16, u16)>),
+    Restart(u16),
+    Loss,
 }
 
 fn chaos(nodes: u16, seed: u64) -> Result<World, String> {
     let mut world = World::new(nodes, 0, seed);
-    (world.net.twice_percent, world.net.jitter) = (1, Duration::from_millis(5));
+    (world.net.duplicate_percent, world.net.jitter) = (1, Duration::from_millis(5));
     let rng = SplitMix::new(seed ^ 0xc4a0);
     let mut chaos = Chaos { world, rng, nodes, generations: vec![1; usize::from(nodes)], ends: Vec::new() };
     chaos.pass(seconds(5));
     for _ in 0..30 {
-        chaos.strike();
+        chaos.inject_fault();
         let quiet = chaos.rng.between(ms(100), seconds(4));
         chaos.pass(quiet);
     }
-    chaos.calm();
+    chaos.end_all_faults();
     let mut world = chaos.world;
     world.pass(CALM);
-    whole(&mut world, HEALED)?;
+    converge(&mut world, CONVERGED)?;
     let calm = world.deaths.len();
     world.pass(seconds(30));
-    whole(&mut world, Duration::ZERO)?;
-    if let Some(death) = world.deaths[calm..].iter().find(|death| death.of_a_live_one) {
+    converge(&mut world, Duration::ZERO)?;
+    if let Some(death) = world.deaths[calm..].iter().find(|death| death.false_positive) {
         return Err(format!(
             "{:?} before the end of the quiet period, {} was declared down by {}",
             world.now - death.at,
@@ -176,7 +176,7 @@ fn chaos(nodes: u16, seed: u64) -> Result<World, String> {
             death.by
         ));
     }
-    nothing_odd(&world)?;
+    check_invariants(&world)?;
     Ok(world)
 }
 
@@ -196,14 +196,14 @@ impl Chaos {
 
     fn end(&mut self, end: End) {
         match end {
-            End::Cuts(cuts) => {
+            End::Partition(cuts) => {
                 for cut in cuts {
-                    self.world.net.cuts.remove(&cut);
+                    self.world.net.partitions.remove(&cut);
                 }
                 self.world.watch_links();
             }
-            End::Return(node) => self.restart(node),
-            End::Calm => self.world.net.loss_percent = 0,
+            End::Restart(node) => self.restart(node),
+            End::Loss => self.world.net.loss_percent = 0,
         }
     }
 
@@ -214,7 +214,7 @@ impl Chaos {
         self.world.start_at(node, *generation, address(node));
     }
 
-    fn strike(&mut self) {
+    fn inject_fault(&mut self) {
         let (one, other) = (pick(&mut self.rng, self.nodes), pick(&mut self.rng, self.nodes));
         let length = self.rng.between(ms(200), seconds(12));
         let end = self.world.now + length;
@@ -222,16 +222,16 @@ impl Chaos {
             0 if self.world.nodes.contains_key(&one) => self.world.pause(one, length),
             1 => {
                 self.world.kill(one);
-                self.ends.push((end, End::Return(one)));
+                self.ends.push((end, End::Restart(one)));
             }
             2 => self.restart(one),
-            3 => self.cut(vec![(one, other), (other, one)], end),
-            4 => self.cut(vec![(one, other)], end),
+            3 => self.partition(vec![(one, other), (other, one)], end),
+            4 => self.partition(vec![(one, other)], end),
             5 => self.split_half(end),
-            6 => self.cut((0..self.nodes).flat_map(|node| [(one, node), (node, one)]).collect(), end),
+            6 => self.partition((0..self.nodes).flat_map(|node| [(one, node), (node, one)]).collect(), end),
             _ => {
                 self.world.net.loss_percent = 10 * self.rng.below(4);
-                self.ends.push((end, End::Calm));
+                self.ends.push((end, End::Loss));
             }
         }
     }
@@ -239,43 +239,43 @@ impl Chaos {
     fn split_half(&mut self, end: std::time::Instant) {
         let side: Side = (0..self.nodes).filter(|_| self.rng.below(2) == 0).collect();
         let across = |one: &u16, other: &u16| side.contains(one) != side.contains(other);
-        let all = everyone(self.nodes);
+        let all = all_nodes(self.nodes);
         let pairs = all.iter().flat_map(|one| all.iter().map(move |other| (*one, *other)));
         let cuts = pairs.filter(|(one, other)| across(one, other)).collect();
-        self.cut(cuts, end);
+        self.partition(cuts, end);
     }
 
-    fn cut(&mut self, cuts: Vec<(u16, u16)>, end: std::time::Instant) {
+    fn partition(&mut self, cuts: Vec<(u16, u16)>, end: std::time::Instant) {
         let cuts: Vec<(u16, u16)> = cuts.into_iter().filter(|(one, other)| one != other).collect();
-        self.world.net.cuts.extend(&cuts);
+        self.world.net.partitions.extend(&cuts);
         self.world.watch_links();
-        self.ends.push((end, End::Cuts(cuts)));
+        self.ends.push((end, End::Partition(cuts)));
     }
 
     /// Ends all faults. Each crashed node randomly restarts or stays down.
-    fn calm(&mut self) {
+    fn end_all_faults(&mut self) {
         for (_, end) in std::mem::take(&mut self.ends) {
             match end {
-                End::Return(_) if self.rng.below(2) == 0 => {}
-                End::Return(_) | End::Cuts(_) | End::Calm => self.end(end),
+                End::Restart(_) if self.rng.below(2) == 0 => {}
+                End::Restart(_) | End::Partition(_) | End::Loss => self.end(end),
             }
         }
-        self.world.net.cuts.clear();
+        self.world.net.partitions.clear();
         self.world.net.loss_percent = 0;
         self.world.watch_links();
     }
 }
 
 /// Waits up to `limit` until every node sees exactly the running processes.
-fn whole(world: &mut World, limit: Duration) -> Result<Duration, String> {
-    match world.wait(limit, World::is_whole) {
+fn converge(world: &mut World, limit: Duration) -> Result<Duration, String> {
+    match world.wait(limit, World::has_converged) {
         Some(took) => Ok(took),
         None => Err(format!("not converged after {limit:?}:{}", views(world))),
     }
 }
 
-fn nobody_wronged(world: &World, excused: impl Fn(u16) -> bool) -> Result<(), String> {
-    let wrong: Vec<_> = world.deaths.iter().filter(|death| death.of_a_live_one && !excused(death.of)).collect();
+fn no_false_deaths(world: &World, excused: impl Fn(u16) -> bool) -> Result<(), String> {
+    let wrong: Vec<_> = world.deaths.iter().filter(|death| death.false_positive && !excused(death.of)).collect();
     if let Some(first) = wrong.first() {
         return Err(format!("{} false deaths; first: {} by {}", wrong.len(), first.of, first.by));
     }
@@ -286,12 +286,12 @@ fn nobody_wronged(world: &World, excused: impl Fn(u16) -> bool) -> Result<(), St
 }
 
 /// Checks the invariants that hold in every scenario.
-fn nothing_odd(world: &World) -> Result<(), String> {
+fn check_invariants(world: &World) -> Result<(), String> {
     if !world.gave_up.is_empty() {
         return Err(format!("processes stopped because they appeared to be started twice: {:?}", world.gave_up));
     }
-    match world.odd.first() {
-        Some(odd) => Err(odd.clone()),
+    match world.invalid_views.first() {
+        Some(invalid) => Err(invalid.clone()),
         None => Ok(()),
     }
 }

@@ -121,7 +121,7 @@ impl Outputs {
     /// Delivers a frame to the members on `shards`. For a frame that they may have received in another epoch, queues a
     /// gap notice instead.
     pub(crate) fn deliver(&mut self, shards: Shards, frame: &Arc<Frame>) {
-        if frame.is_past() {
+        if frame.is_history_only() {
             self.gaps.insert(frame.room.clone(), (shards, Stamp { lineage: frame.lineage, n: frame.n }));
             return;
         }

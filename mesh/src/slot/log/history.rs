@@ -185,7 +185,7 @@ pub(crate) fn assemble(want: Want, range: Range, facts: RoomFacts, found: Found)
     // If more pages follow, this page need not reach the room's last frame.
     let end = if found.more && !range.newest { 0 } else { facts.last };
     let contiguous = is_contiguous(range.after, &found.frames, end);
-    let past = found.frames.iter().any(|frame| frame.is_past());
+    let past = found.frames.iter().any(|frame| frame.is_history_only());
     // One reply is limited in bytes, so it can hold fewer frames than were requested and retained.
     let is_cut = found.more && found.frames.len() < range.count as usize;
     let mut history = History {

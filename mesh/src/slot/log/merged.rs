@@ -5,7 +5,7 @@
 use crate::{
     NodeId,
     wire::{
-        message::{FLAG_AGAIN, FLAG_PAST, Frame, Origin},
+        message::{FLAG_HISTORY_ONLY, FLAG_MAYBE_DUPLICATE, Frame, Origin},
         triple::Life,
     },
 };
@@ -25,8 +25,8 @@ fn pack(origin: Origin) -> (u64, u64) {
 pub(crate) fn brought(frame: &Frame, by: Life, oseq: u64, past: bool) -> Frame {
     let origin = Origin { node: by.node, generation: by.generation, shard: MERGED, oseq };
     let (lineage, n) = pack(frame.origin);
-    let past = if past { FLAG_PAST } else { 0 };
-    Frame { origin, lineage, term: 0, n, prev: 0, flags: frame.flags | FLAG_AGAIN | past, ..frame.clone() }
+    let past = if past { FLAG_HISTORY_ONLY } else { 0 };
+    Frame { origin, lineage, term: 0, n, prev: 0, flags: frame.flags | FLAG_MAYBE_DUPLICATE | past, ..frame.clone() }
 }
 
 /// Reads the origin that `pack` stored in a frame.

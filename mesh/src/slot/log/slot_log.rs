@@ -34,7 +34,7 @@ use crate::{
     NodeId,
     room::RoomKey,
     wire::{
-        message::{FLAG_PAST, Frame, Refusal},
+        message::{FLAG_HISTORY_ONLY, Frame, Refusal},
         triple::TermId,
     },
 };
@@ -222,14 +222,14 @@ impl Book {
             // Restore the merged frame's original origin so that deduplication recognizes it.
             frame.origin = unpack(&frame);
         }
-        let again = frame.is_again().then_some(frame.origin);
+        let again = frame.is_maybe_duplicate().then_some(frame.origin);
         if let Some(stamp) = again.and_then(|origin| self.origins.stamped(origin)) {
             self.origins.record(origin, Ok(stamp), rules.now);
             return self.repeat(stamp);
         }
         let elsewhere = Some(frame.lineage).filter(|_| !brought && self.was_sent_elsewhere(&frame));
         // The owner that received the publish first may have delivered it.
-        frame.flags |= elsewhere.map_or(0, |_| FLAG_PAST);
+        frame.flags |= elsewhere.map_or(0, |_| FLAG_HISTORY_ONLY);
         let verdict = self.stamp(frame, brought, rules);
         self.doubt(elsewhere, &verdict);
         if is_new && !rules.remember {

@@ -19,7 +19,7 @@ use crate::{
         log::{Book, brought},
     },
     wire::{
-        message::{FLAG_PAST, Frame},
+        message::{FLAG_HISTORY_ONLY, Frame},
         triple::{Known, Term},
     },
 };
@@ -161,7 +161,7 @@ impl Merge {
                 }
                 let mut frame = brought(&frame, me, self.base + self.read, frame.n <= parted);
                 if settled.contains(&n) && now_ms.saturating_sub(frame.time_ms) < SETTLED_MS {
-                    frame.flags &= !FLAG_PAST;
+                    frame.flags &= !FLAG_HISTORY_ONLY;
                 }
                 self.waiting.push_back(frame);
             }

@@ -28,7 +28,7 @@ use crate::{
     },
     wire::{
         message::{Control, Frame, Origin, Refusal},
-        triple::{Life, Say, TermId, encode_keep, plain},
+        triple::{Life, Say, TermId, encode_replicate, plain},
     },
 };
 
@@ -109,7 +109,7 @@ impl Slots {
             // The origin resends the publish, to this node or to the next owner.
             return;
         }
-        let is_new_to_members = origin.shard == MERGED && !frame.is_past();
+        let is_new_to_members = origin.shard == MERGED && !frame.is_history_only();
         let Some(verdict) = self.append(frame, false, now, now_ms) else {
             return self.terms.send_not_owner(from, number, &mut self.cx);
         };
@@ -245,7 +245,7 @@ impl Owner<'_> {
                 return cx.pace.wait(number);
             }
             if tailed.said_in != term.id {
-                (tailed.keep, tailed.said_in) = (encode_keep(term.id, &tailed.frame), term.id);
+                (tailed.keep, tailed.said_in) = (encode_replicate(term.id, &tailed.frame), term.id);
             }
             lead.sent = tailed.frame.n;
             cx.send(replica.node, number, tailed.keep.clone());

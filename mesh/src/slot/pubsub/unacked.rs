@@ -18,7 +18,7 @@ use crate::{
         Answer, Ask,
         log::{RECENT_MAX, UNREACHABLE},
     },
-    wire::message::{FLAG_AGAIN, Frame, Refusal},
+    wire::message::{FLAG_MAYBE_DUPLICATE, Frame, Refusal},
 };
 
 /// The most pending publishes per slot, and their most bytes. Beyond either limit, new ones are refused as
@@ -53,7 +53,7 @@ impl Unanswered {
     /// The failure reply for this publish. `why` promises that the publish had no effect, so one that an owner may have
     /// accepted gets `Timeout` instead.
     fn refused(self, why: Refusal) -> (Ask, Answer) {
-        let why = if self.frame.is_again() { Refusal::Timeout } else { why };
+        let why = if self.frame.is_maybe_duplicate() { Refusal::Timeout } else { why };
         (self.ask, Answer::Published(Err(why)))
     }
 
@@ -71,7 +71,7 @@ impl Unanswered {
         self.frame.prev = before;
         let bytes = self.frame.encode();
         // Flag later sends as resends, because a later owner cannot know what this owner did with the publish.
-        self.frame.flags |= FLAG_AGAIN;
+        self.frame.flags |= FLAG_MAYBE_DUPLICATE;
         bytes
     }
 }

@@ -380,7 +380,7 @@ fn who_took_over_and_gives_way_brings_what_it_inherited_and_has_not_shown_yet() 
     world.nodes[1].slots.handle_say(owner.node, room.slot(), welcome, now, now_ms);
     world.perform(1);
     let brings = |bytes: &Bytes| match LaneMessage::decode(bytes) {
-        Ok(LaneMessage::Frame(frame)) => frame.term == 0 && frame.is_past() && frame.payload == "acked",
+        Ok(LaneMessage::Frame(frame)) => frame.term == 0 && frame.is_history_only() && frame.payload == "acked",
         _ => false,
     };
     assert_eq!(world.wires[&(1, 2)].iter().filter(|bytes| brings(bytes)).count(), 1);

@@ -23,7 +23,7 @@ fn frame() -> Frame {
 }
 
 #[test]
-fn a_room_frame_has_the_bytes_it_always_had() {
+fn the_encoding_of_a_room_frame_is_stable() {
     let golden: &[u8] = &[
         0x20, 1, 0, 0, 0, 7, 0, 3, 1, 1, 1, 3, // kind, version, flags, slot, node, shard, excepts, id, from
         0, 0, 0, 9, // term
@@ -40,7 +40,7 @@ fn a_room_frame_has_the_bytes_it_always_had() {
 }
 
 #[test]
-fn control_messages_have_the_bytes_they_always_had() {
+fn the_encoding_of_control_messages_is_stable() {
     let add = Control::InterestAdd { room: b"/\0a" }.encode();
     assert_eq!(&add[..], &[0x21, 0, 3, b'/', 0, b'a']);
     let published = Control::Published { slot: 7, shard: 1, oseq: 5, lineage: 9, n: 300 }.encode();
@@ -63,7 +63,7 @@ fn control_messages_have_the_bytes_they_always_had() {
 }
 
 #[test]
-fn words_about_presence_have_the_bytes_they_always_had() {
+fn the_encoding_of_presence_messages_is_stable() {
     use crate::wire::presence::{Part, Said};
     let room = RoomKey::new("/", "a");
     let said = |said: Said<'_>| said.encode(&room)[..].to_vec();
@@ -85,7 +85,7 @@ fn words_about_presence_have_the_bytes_they_always_had() {
 }
 
 #[test]
-fn requests_have_the_bytes_they_always_had() {
+fn the_encoding_of_requests_is_stable() {
     use crate::wire::request::{Figures, OpenSlots, Request};
     let request =
         Request::History { room: b"/\0a", after: 1, upto: 300, of: 9, count: 5, newest: true, size: 8, oldest_ms: 6 };
@@ -107,7 +107,7 @@ fn requests_have_the_bytes_they_always_had() {
 }
 
 #[test]
-fn what_is_known_of_seats_has_the_bytes_it_always_had() {
+fn the_encoding_of_a_term_state_reply_is_stable() {
     use crate::wire::{
         request::{Part, Seats},
         triple::{Life, Term, TermId, Triple},
@@ -146,7 +146,7 @@ fn a_hostile_length_allocates_nothing() {
 }
 
 #[test]
-fn what_a_later_build_may_have_meant_is_told_from_what_is_broken() {
+fn newer_messages_are_distinguished_from_malformed_ones() {
     let newer = |bytes: &[u8]| LaneMessage::decode(&Bytes::copy_from_slice(bytes)).unwrap_err();
     assert_eq!(newer(&[0x7f]), DecodeError::UnknownKind(0x7f));
     assert_eq!(newer(&[0x21, 200]), DecodeError::UnknownControl);

@@ -11,13 +11,13 @@ use crate::{
     },
 };
 
-fn life(node: u16) -> Life {
+fn incarnation(node: u16) -> Life {
     Life { node: NodeId(node), generation: 7 }
 }
 
 fn term(number: u32) -> Term {
     let id = TermId { number, lineage: 9 };
-    let triple = Triple { owner: life(0), replica: Some(life(1)), witness: None };
+    let triple = Triple { owner: incarnation(0), replica: Some(incarnation(1)), witness: None };
     Term { id, parent: TermId { number: number - 1, ..id }, triple }
 }
 
@@ -41,7 +41,7 @@ fn frame() -> Frame {
 }
 
 #[test]
-fn what_members_say_has_the_bytes_it_always_had() {
+fn the_encoding_of_term_messages_is_stable() {
     let id = TermId { number: 2, lineage: 9 };
     let known = { [(9, 300), (0, 0), (0, 0), (0, 0), (0, 0), (0, 0), (0, 0), (0, 0)] };
     // A term: its number and epoch, its parent's number and epoch, the owner, the replica (present) and the witness
@@ -71,22 +71,22 @@ fn what_members_say_has_the_bytes_it_always_had() {
 }
 
 #[test]
-fn a_frame_to_keep_is_the_frame_itself_behind_the_name_of_a_term() {
+fn a_replicated_frame_is_the_room_frame_behind_a_term_id() {
     let id = TermId { number: 6, lineage: 9 };
-    let keep = encode_keep(id, &frame());
-    assert_eq!(keep[..KEEP_HEAD], [0x25, 1, 0, 0, 0, 6, 0, 0, 0, 0, 0, 0, 0, 9]);
-    assert_eq!(plain(&keep), frame().encode());
-    assert_eq!(decode_keep(keep.clone()), Ok((id, frame())));
-    assert_eq!(Address::peek(&keep), Ok(Address::Slot(frame().slot)));
-    assert_eq!(Purpose::peek(&keep), Some(Purpose::Keep));
-    for end in 0..keep.len() - frame().payload.len() {
-        assert!(decode_keep(keep.slice(..end)).is_err(), "{end} bytes were accepted as a complete frame");
+    let encoded = encode_replicate(id, &frame());
+    assert_eq!(encoded[..REPLICATE_HEADER], [0x25, 1, 0, 0, 0, 6, 0, 0, 0, 0, 0, 0, 0, 9]);
+    assert_eq!(plain(&encoded), frame().encode());
+    assert_eq!(decode_replicate(encoded.clone()), Ok((id, frame())));
+    assert_eq!(Address::peek(&encoded), Ok(Address::Slot(frame().slot)));
+    assert_eq!(Purpose::peek(&encoded), Some(Purpose::Keep));
+    for end in 0..encoded.len() - frame().payload.len() {
+        assert!(decode_replicate(encoded.slice(..end)).is_err(), "{end} bytes were accepted as a complete frame");
     }
-    assert_eq!(decode_keep(encode_keep(id, &Frame { n: 0, ..frame() })), Err(DecodeError::MalformedName));
+    assert_eq!(decode_replicate(encode_replicate(id, &Frame { n: 0, ..frame() })), Err(DecodeError::MalformedName));
 }
 
 #[test]
-fn why_a_frame_comes_is_seen_from_outside() {
+fn the_purpose_of_a_frame_is_read_from_its_header() {
     assert_eq!(Purpose::peek(&frame().encode()), Some(Purpose::Show));
     assert_eq!(Purpose::peek(&Frame { term: 0, ..frame() }.encode()), Some(Purpose::Publish));
     assert_eq!(Purpose::peek(&Control::Beat.encode()), None);

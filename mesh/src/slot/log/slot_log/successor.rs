@@ -18,7 +18,7 @@ use crate::{
         dedupe::{AGAIN_WINDOW, ID_WINDOW},
     },
     wire::{
-        message::{FLAG_PAST, Frame},
+        message::{FLAG_HISTORY_ONLY, Frame},
         triple::TermId,
     },
 };
@@ -29,7 +29,7 @@ const DOUBTS_MAX: usize = 4_096;
 impl Book {
     /// Whether this publish was first sent to the owner of another epoch, with an unknown result.
     pub(super) fn was_sent_elsewhere(&self, frame: &Frame) -> bool {
-        frame.is_again() && ![0, self.term.lineage].contains(&frame.lineage)
+        frame.is_maybe_duplicate() && ![0, self.term.lineage].contains(&frame.lineage)
     }
 
     /// Records the other epoch to which a newly appended frame was sent first.
@@ -53,7 +53,7 @@ impl Book {
     pub(crate) fn remember(&mut self, frame: &Frame, now: Instant) {
         let stamp = Stamp { lineage: frame.lineage, n: frame.n };
         self.origins.record(frame.origin, Ok(stamp), now);
-        if frame.is_again() {
+        if frame.is_maybe_duplicate() {
             self.origins.record_again(frame.origin, stamp, now);
         }
         if !frame.id.is_empty() {
@@ -68,7 +68,9 @@ impl Book {
         // Remembering every frame would take memory in proportion to the store. Other nodes do not resend an old frame
         // if the log lists its epoch.
         let is_listed = self.starts.of(frame.n).is_some_and(|term| term.lineage == frame.lineage);
-        if (frame.is_again() || age < AGAIN_WINDOW || !is_listed) && self.origins.stamped(frame.origin).is_none() {
+        if (frame.is_maybe_duplicate() || age < AGAIN_WINDOW || !is_listed)
+            && self.origins.stamped(frame.origin).is_none()
+        {
             self.origins.record_again(frame.origin, stamp, now);
         }
         if age < ID_WINDOW && !frame.id.is_empty() && self.ids.answer(&frame.room, &frame.id, now).is_none() {
@@ -105,7 +107,7 @@ impl Book {
     pub(crate) fn restamp(&mut self, term: TermId, now: Instant) {
         // The previous owner may have delivered these frames, or may do so when it resumes from a pause.
         let parted = self.parted;
-        let past = |n: u64| if n <= parted { FLAG_PAST } else { 0 };
+        let past = |n: u64| if n <= parted { FLAG_HISTORY_ONLY } else { 0 };
         let mut frames = Vec::with_capacity(self.tail.len());
         for tailed in &mut self.tail {
             let flags = tailed.frame.flags | past(tailed.frame.n);
