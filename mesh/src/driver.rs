@@ -6,7 +6,7 @@
 //!   senders wait. The loop never waits for a task.
 //! - Stopping ends every task before `run` returns.
 
-mod dialling;
+mod dialler;
 mod state;
 #[cfg(test)]
 mod tests;
@@ -29,8 +29,8 @@ use crate::{
     BindError, ClusterKeys, Config, Handler, Mesh, RefusalReason, RotateError, RunError, clock,
     close::Failure,
     endpoint::{self, Bound},
-    greeting::{self, Authenticated, Direction, LocalNode, Target},
     handle::{Counters, Shared, count},
+    handshake::{self, Authenticated, Direction, LocalNode, Target},
     link::{Context, Link},
     membership::{Identity, Membership},
     refusals::Refusals,
@@ -215,7 +215,7 @@ impl<H: Handler> Acceptor<H> {
         let (inputs, shared, limit) = (self.context.inputs.clone(), self.context.shared.clone(), self.timeout);
         let direction = Direction::Accepted(incoming.remote_address());
         async move {
-            let input = match greeting::accept(incoming, shared.local_node(), limit).await {
+            let input = match handshake::accept(incoming, shared.local_node(), limit).await {
                 Ok(peer) => Input::Authenticated { peer: Box::new(peer), direction },
                 Err(failure) => Input::Failed { failure, direction },
             };
@@ -234,7 +234,7 @@ pub(crate) async fn dial(
     inputs: mpsc::Sender<Input>,
 ) {
     let direction = Direction::Dialled(target);
-    let input = match greeting::dial(endpoint, target.addr, target.node, local, limit).await {
+    let input = match handshake::dial(endpoint, target.addr, target.node, local, limit).await {
         Ok(peer) => Input::Authenticated { peer: Box::new(peer), direction },
         Err(failure) => Input::Failed { failure, direction },
     };

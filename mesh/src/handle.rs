@@ -19,7 +19,7 @@ use tokio::sync::{mpsc, oneshot};
 
 use crate::{
     BatchError, ClusterKeys, LANES, NodeId, Pipe, PipeError, PipeUse, RefusalReason, RequestError, RotateError,
-    SendError, View, driver::Input, greeting::LocalNode, lane::Lane, link::Link, membership::Identity, pipe,
+    SendError, View, driver::Input, handshake::LocalNode, lane::Lane, link::Link, membership::Identity, pipe,
     refusals::Refusals,
 };
 

@@ -11,7 +11,7 @@ use std::{
 
 use crate::{
     close::{Failure, FailureKind},
-    greeting::{Direction, Target},
+    handshake::{Direction, Target},
 };
 
 /// The minimum interval between warnings about unauthenticated clients.

@@ -184,7 +184,7 @@ mod tests {
 
     #[test]
     #[ignore = "run by cargo xtask sim members --figures"]
-    fn figures() {
+    fn measure() {
         // CPU time of this thread in milliseconds, which excludes other load on the machine.
         let cpu_ms = || {
             let stat = std::fs::read_to_string("/proc/thread-self/schedstat").unwrap();

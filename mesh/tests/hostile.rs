@@ -19,10 +19,9 @@ use std::{
 
 use bytes::Bytes;
 use common::{
-    Node, config,
-    evil::{APPLICATION, GOSSIP, HELLO, LANE, PUSH_PULL, REQUEST, RawPeer, frame, hello, raw},
-    formed, key,
+    Node, config, formed, key,
     proxy::Proxy,
+    raw_peer::{APPLICATION, GOSSIP, HELLO, LANE, PUSH_PULL, REQUEST, RawPeer, frame, hello, raw},
     two, wait,
 };
 use mesh::{ClusterKey, LANE_HARD_BYTES, NodeId, RefusalReason};

@@ -17,9 +17,9 @@ use std::{
 
 use bytes::Bytes;
 use common::{
-    Node,
-    evil::{LANE, PIECE, PIPE, PIPE_ACK, RawPeer, frame, raw},
-    key, two, wait,
+    Node, key,
+    raw_peer::{LANE, PIECE, PIPE, PIPE_ACK, RawPeer, frame, raw},
+    two, wait,
 };
 use mesh::{MAX_HEAD, NodeId, Pipe, PipeError, PipeUse, RefusalReason};
 

@@ -15,7 +15,7 @@ use anyhow::{Result, ensure};
 use clap::{Args, Subcommand};
 
 /// The test that runs the membership scenarios.
-const SCENARIOS: &str = "membership::tests::command::stories";
+const SCENARIOS: &str = "membership::tests::command::scenarios";
 
 /// The simulator to run; the default is `slot`.
 #[derive(Args)]
@@ -41,8 +41,8 @@ enum Kind {
 #[derive(Args)]
 struct Members {
     /// Only this scenario: loss-10, loss-20, loss-30, chaos, blink, starved, islands.
-    #[arg(long, default_value = "")]
-    story: String,
+    #[arg(long, alias = "story", default_value = "")]
+    scenario: String,
     /// Cluster size [default: several small sizes]. With `--figures`, the largest cluster [default: 300].
     #[arg(long)]
     nodes: Option<u16>,
@@ -53,10 +53,10 @@ struct Members {
     #[arg(long, default_value_t = 10)]
     seeds: u64,
     /// Print the scaling tables for 3 to 300 nodes instead.
-    #[arg(long, conflicts_with_all = ["story", "bugs"])]
+    #[arg(long, conflicts_with_all = ["scenario", "bugs"])]
     figures: bool,
     /// Inject the bugs of mesh/bugs one at a time into a copy of the tree; each must make a scenario fail.
-    #[arg(long, conflicts_with = "story")]
+    #[arg(long, conflicts_with = "scenario")]
     bugs: bool,
 }
 
@@ -87,20 +87,20 @@ pub(crate) fn command(options: &Options) -> Result<bool> {
             if members.figures {
                 let mut held = true;
                 for table in [
-                    "membership::tests::figures::figures",
-                    "membership::tests::figures::losses",
-                    "ring::tests::figures",
+                    "membership::tests::measurements::convergence",
+                    "membership::tests::measurements::losses",
+                    "ring::tests::measure",
                 ] {
                     held &= simulate("--lib", table, &arguments)?;
                 }
                 return Ok(held);
             }
-            arguments.push(("SIM_STORY", members.story.clone()));
+            arguments.push(("SIM_SCENARIO", members.scenario.clone()));
             simulate("--lib", SCENARIOS, &arguments)
         }
         Kind::Interest(interest) => {
             let arguments = [("SIM_NODES", interest.nodes.to_string()), ("SIM_ROOMS", interest.rooms.to_string())];
-            simulate("--test=sim_interest", "figures", &arguments)
+            simulate("--test=sim_interest", "measure", &arguments)
         }
     }
 }

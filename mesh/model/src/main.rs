@@ -3,17 +3,17 @@
 //! The exit code is 0 only if every invariant held in every visited state, every goal was reached and every injected
 //! bug was found.
 
+mod bugs;
 mod clock;
-mod failing;
-mod flaw;
-mod heal;
-mod promise;
+mod describe;
+mod faults;
+mod invariants;
+mod merge;
 mod report;
 mod ring;
 mod rules;
 mod search;
 mod state;
-mod words;
 
 use std::process::ExitCode;
 

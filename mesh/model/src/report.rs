@@ -7,8 +7,8 @@
 use std::{fmt::Debug, time::Duration};
 
 use crate::{
-    flaw::Bug,
-    heal::{self, MergeRules},
+    bugs::Bug,
+    merge::{self, MergeRules},
     rules::{Bounds, Changes, Rules},
     search::{Budget, Model, SearchResult, Trace, search},
 };
@@ -64,9 +64,9 @@ fn run_terms(budget: Budget) -> bool {
 
 fn run_merge(budget: Budget) -> bool {
     println!("\nMERGE MODEL\n");
-    let rules = heal::SEARCHES.map(|bounds| MergeRules { bounds, bug: None });
-    let buggy = |bug| (bug, MergeRules { bounds: heal::BUG_BOUNDS, bug: Some(bug) });
-    check(&rules, &heal::Bug::ALL.map(buggy), budget)
+    let rules = merge::SEARCHES.map(|bounds| MergeRules { bounds, bug: None });
+    let buggy = |bug| (bug, MergeRules { bounds: merge::BUG_BOUNDS, bug: Some(bug) });
+    check(&rules, &merge::Bug::ALL.map(buggy), budget)
 }
 
 /// Searches the correct rules within each set of bounds, then the rules with one injected bug at a time.
@@ -135,7 +135,7 @@ pub(crate) fn budget(millions: usize, seconds: u64) -> Budget {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::promise::{Goal, Violation};
+    use crate::invariants::{Goal, Violation};
 
     /// Bounds small enough for a debug build.
     fn small(nodes: u8, terms: u8, forks: u8) -> Bounds {
@@ -158,9 +158,9 @@ mod tests {
 
     #[test]
     fn every_merge_invariant_holds_within_small_bounds() {
-        let bounds = heal::Bounds { nodes: 3, messages: 1, lineages: 3, crashes: 1 };
+        let bounds = merge::Bounds { nodes: 3, messages: 1, lineages: 3, crashes: 1 };
         assert_invariants_hold(&MergeRules { bounds, bug: None });
-        let found = search(&MergeRules { bounds, bug: Some(heal::Bug::HistoryDeliveredAsNew) }, budget(1, 60));
+        let found = search(&MergeRules { bounds, bug: Some(merge::Bug::HistoryDeliveredAsNew) }, budget(1, 60));
         assert!(found.violation.is_some_and(|(_, trace)| steps::<MergeRules>(&trace).lines().count() < 12));
     }
 

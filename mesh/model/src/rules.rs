@@ -7,7 +7,7 @@
 //!   steps.
 
 use crate::{
-    flaw::Bug,
+    bugs::Bug,
     ring,
     state::{Frame, Held, Log, MESSAGES, NODES, NONE, Node, OWNER, REPLICA, ReplicaSet, State, TERMS, Term, WITNESS},
 };

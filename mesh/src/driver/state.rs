@@ -16,13 +16,13 @@ use bytes::Bytes;
 use quinn::ConnectionError;
 use tokio::sync::oneshot;
 
-use super::{Input, dialling::Dialler};
+use super::{Input, dialler::Dialler};
 use crate::{
     ClusterKeys, Config, Event, Handler, NodeId, RefusalReason, RotateError, RunError,
     close::{CloseCode, Failure, FailureKind, close},
     endpoint::Transport,
-    greeting::{Authenticated, Direction, superseded, twin},
     handle::count,
+    handshake::{Authenticated, Direction, superseded, twin},
     link::{self, Context, Link},
     membership::{Identity, Membership, Output},
     peers::{Verdict, decide},

@@ -11,11 +11,11 @@
 //! - A paused process receives everything that it missed, in order, when it resumes.
 
 mod command;
-mod figures;
+mod guarantees;
+mod measurements;
 mod net;
 mod node;
-mod promises;
-mod story;
+mod scenario;
 
 use std::{
     cmp::Reverse,

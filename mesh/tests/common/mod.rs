@@ -10,8 +10,8 @@
     reason = "test helpers panic to fail the test, and wait in real time"
 )]
 
-pub(crate) mod evil;
 pub(crate) mod proxy;
+pub(crate) mod raw_peer;
 
 use std::{
     collections::BTreeMap,

@@ -2,7 +2,7 @@
 //!
 //! A failed scenario is printed with the command that replays it, and fails the run.
 
-use super::story::Kind;
+use super::scenario::Kind;
 
 /// The value of the environment variable `name`, or `default`.
 pub(super) fn argument<T: std::str::FromStr>(name: &str, default: T) -> T {
@@ -13,7 +13,7 @@ pub(super) fn argument<T: std::str::FromStr>(name: &str, default: T) -> T {
 #[ignore = "run by cargo xtask sim members"]
 fn scenarios() {
     let (nodes, first, seeds) = (argument("SIM_NODES", 0_u16), argument("SIM_FIRST", 1), argument("SIM_SEEDS", 10));
-    let only: String = argument("SIM_STORY", String::new());
+    let only: String = argument("SIM_SCENARIO", String::new());
     let mut failed = 0;
     for kind in Kind::ALL.into_iter().filter(|kind| only.is_empty() || kind.name() == only) {
         let mut passed = 0;

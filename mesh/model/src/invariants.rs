@@ -4,10 +4,10 @@
 //! its commits constrain all later states.
 
 use crate::{
+    describe,
     rules::{Action, Rules, Steps},
     search::Model,
     state::{Frame, NODES, NONE, OWNER, REPLICA, State, Term, WITNESS},
-    words,
 };
 
 impl Model for Rules {
@@ -38,15 +38,15 @@ impl Model for Rules {
     }
 
     fn title(&self) -> String {
-        words::title(&self.bounds)
+        describe::title(&self.bounds)
     }
 
     fn describe_violation(violation: Violation) -> &'static str {
-        words::violation(violation)
+        describe::violation(violation)
     }
 
     fn describe_step(action: Action, state: &State) -> String {
-        words::step(action, state)
+        describe::step(action, state)
     }
 }
 

@@ -1,7 +1,7 @@
 //! Describes the steps of the merge model for the report. Nodes are letters; messages and lineages are numbers.
 
 use super::{rules::Action, state::State};
-use crate::words::name;
+use crate::describe::name;
 
 /// Describes a step; `state` is its result.
 pub(super) fn step(action: Action, state: &State) -> String {

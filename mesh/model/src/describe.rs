@@ -3,7 +3,7 @@
 //! Nodes are letters, and each apostrophe after a letter marks a restart.
 
 use crate::{
-    promise::Violation,
+    invariants::Violation,
     rules::{Action, Bounds, Changes, Source},
     state::{Member, ReplicaSet, State},
 };

@@ -4,9 +4,9 @@
 //! message.
 
 use super::{
+    describe,
     rules::{Action, Bounds, MergeRules, Steps},
     state::{Entry, Node, State},
-    words,
 };
 use crate::search::Model;
 
@@ -123,7 +123,7 @@ impl Model for MergeRules {
     }
 
     fn describe_step(action: Action, state: &State) -> String {
-        words::step(action, state)
+        describe::step(action, state)
     }
 }
 

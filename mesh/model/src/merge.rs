@@ -10,15 +10,15 @@
 //! - a second partition. A node that leaves an owner during a merge and becomes an owner through a second partition may
 //!   deliver a message twice.
 
-mod failing;
-mod flaw;
-mod promise;
+mod bugs;
+mod delivery;
+mod describe;
+mod faults;
+mod invariants;
 mod rules;
-mod showing;
 mod state;
-mod words;
 
-pub(crate) use flaw::Bug;
+pub(crate) use bugs::Bug;
 pub(crate) use rules::{Bounds, MergeRules};
 
 /// The bounds of each search. A search is exhaustive if the budget allows.

@@ -57,7 +57,7 @@ impl Kind {
         };
         let with_replay = |why| {
             format!(
-                "{why}\n  replay: cargo xtask sim members --story {} --nodes {nodes} --first {seed} --seeds 1",
+                "{why}\n  replay: cargo xtask sim members --scenario {} --nodes {nodes} --first {seed} --seeds 1",
                 self.name()
             )
         };

@@ -17,8 +17,8 @@ use super::{Input, dial};
 use crate::{
     Config, NodeId, clock,
     endpoint::Transport,
-    greeting::{Direction, Target},
     handle::{Shared, count},
+    handshake::{Direction, Target},
     link::{Context, Link},
     peers::Peers,
     rng::SplitMix,

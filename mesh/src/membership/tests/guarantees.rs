@@ -4,7 +4,7 @@
 
 use std::time::Duration;
 
-use super::{World, all_nodes, seconds, story::Kind};
+use super::{World, all_nodes, scenario::Kind, seconds};
 use crate::{
     MemberState, NodeId, Timings,
     membership::{Identity, MAX_PACKET, Member, Membership, Output},

@@ -6,8 +6,8 @@
 //! - A node leaves an owner only if that owner is unreachable, has crashed, or has joined another lineage first.
 
 use super::{
-    flaw::Bug,
-    showing::{commit, receive},
+    bugs::Bug,
+    delivery::{commit, receive},
     state::{Entry, Log, MESSAGES, NODES, NONE, Node, Publish, Replica, Role, State},
 };
 
