@@ -6,7 +6,11 @@
 //!   senders wait. The loop never waits for a task.
 //! - Stopping ends every task before `run` returns.
 
+mod acceptor;
+mod context;
 mod dialler;
+mod failure_log;
+mod link_tasks;
 mod state;
 #[cfg(test)]
 mod tests;
@@ -19,53 +23,24 @@ use std::{
 };
 
 use arc_swap::ArcSwap;
-use bytes::Bytes;
-use quinn::{ConnectionError, Endpoint, Incoming};
-use tokio::sync::{Semaphore, mpsc, oneshot};
+use tokio::sync::mpsc;
 use tokio_util::{sync::CancellationToken, task::TaskTracker};
 
-use self::state::State;
+use self::{acceptor::Acceptor, context::Context, state::State};
 use crate::{
-    BindError, ClusterKeys, Config, Handler, Mesh, RefusalReason, RotateError, RunError, clock,
-    close::Failure,
+    BindError, Config, Handler, Mesh, RunError, clock,
     endpoint::{self, Bound},
-    handle::{Counters, Shared, count},
-    handshake::{self, Authenticated, Direction, LocalNode, Target},
-    link::{Context, Link},
-    membership::{Identity, Membership},
-    refusals::Refusals,
+    identity::Identity,
+    input::Input,
+    membership::Membership,
     rng::{SplitMix, random_seed},
+    shared::Shared,
 };
 
 /// The capacity of the input queue. When it is full, tasks wait and gossip is dropped.
 const INPUTS: usize = 4096;
 /// How long shutdown waits for tasks to end and for the last packets to be sent.
 const STOP_LIMIT: Duration = Duration::from_millis(500);
-
-/// A message from a task or a handle to the driver's event loop.
-#[derive(Debug)]
-pub(crate) enum Input {
-    /// A connection completed its handshake.
-    Authenticated { peer: Box<Authenticated>, direction: Direction },
-    /// A later incarnation of a linked node has connected, and the `earlier` one was probed to see if it is alive.
-    TwinProbed { peer: Box<Authenticated>, direction: Direction, earlier: Arc<Link>, alive: bool },
-    /// A connection attempt failed.
-    Failed { failure: Failure, direction: Direction },
-    /// The connection of a link ended.
-    Closed { link: Arc<Link>, error: ConnectionError },
-    /// A gossip packet.
-    Packet(Bytes),
-    /// A peer's roster. If the peer started the exchange, the local roster is sent as the reply.
-    Roster { body: Bytes, reply: Option<oneshot::Sender<Bytes>> },
-    /// The resolved addresses of the seeds.
-    Seeds(Vec<SocketAddr>),
-    /// Announce that this node is draining.
-    Drain,
-    /// Leave the cluster, then notify the sender.
-    Leave(oneshot::Sender<()>),
-    /// Use these keys from now on.
-    Rotate { keys: Box<ClusterKeys>, done: oneshot::Sender<Result<(), RotateError>> },
-}
 
 /// A mesh whose socket is bound but whose event loop is not running yet.
 pub struct Driver {
@@ -97,8 +72,7 @@ pub fn bind(config: Config) -> Result<Driver, BindError> {
         address: bound.address,
         buffers: (bound.receive_buffer, bound.send_buffer),
         seeded: 0.into(),
-        counters: Counters::default(),
-        refusals: Refusals::default(),
+        counters: Arc::default(),
     };
     let (sender, inputs) = mpsc::channel(INPUTS);
     let mesh = Mesh { shared: Arc::new(shared), inputs: sender };
@@ -136,11 +110,7 @@ impl Driver {
         let tracker = TaskTracker::new();
         let (inputs_of_tasks, shared) = (mesh.inputs.clone(), mesh.shared.clone());
         let context = Context { handler: Arc::new(handler), inputs: inputs_of_tasks, tracker: tracker.clone(), shared };
-        let acceptor = Acceptor {
-            context: context.clone(),
-            timeout: config.timings.dial_timeout,
-            half_open: bound.half_open_limit,
-        };
+        let acceptor = Acceptor::new(context.clone(), config.timings.dial_timeout, bound.half_open_limit);
         let endpoint = bound.transport.endpoint().clone();
         tracker.spawn(acceptor.run(endpoint.clone()));
         let mut state = State::new(config, bound.transport, context, membership, rng);
@@ -176,68 +146,4 @@ async fn event_loop<H: Handler>(
             () = tokio::time::sleep_until(due.into()) => state.handle_timeout(clock::now()),
         }
     }
-}
-
-/// Accepts inbound connections and runs their handshakes.
-struct Acceptor<H> {
-    context: Context<H>,
-    timeout: Duration,
-    half_open: usize,
-}
-
-impl<H: Handler> Acceptor<H> {
-    /// Accepts until the endpoint closes. Above `half_open` pending handshakes, clients must validate their address; at
-    /// twice that number they are refused.
-    async fn run(self, endpoint: Endpoint) {
-        let permits = Arc::new(Semaphore::new(2 * self.half_open));
-        while let Some(incoming) = endpoint.accept().await {
-            let crowded = permits.available_permits() < self.half_open;
-            let Ok(permit) = permits.clone().try_acquire_owned() else {
-                count(&self.context.shared.counters.accepts_refused);
-                self.context.shared.refusals.count(RefusalReason::Crowded);
-                incoming.refuse();
-                continue;
-            };
-            if crowded && incoming.may_retry() && !incoming.remote_address_validated() {
-                // `retry` fails only for a validated address, which the condition above excludes.
-                let _ = incoming.retry();
-                continue;
-            }
-            let attempt = self.handshake(incoming);
-            self.context.tracker.spawn(async move {
-                attempt.await;
-                drop(permit);
-            });
-        }
-    }
-
-    fn handshake(&self, incoming: Incoming) -> impl Future<Output = ()> + Send + use<H> {
-        let (inputs, shared, limit) = (self.context.inputs.clone(), self.context.shared.clone(), self.timeout);
-        let direction = Direction::Accepted(incoming.remote_address());
-        async move {
-            let input = match handshake::accept(incoming, shared.local_node(), limit).await {
-                Ok(peer) => Input::Authenticated { peer: Box::new(peer), direction },
-                Err(failure) => Input::Failed { failure, direction },
-            };
-            // The event loop may already have ended.
-            let _ = inputs.send(input).await;
-        }
-    }
-}
-
-/// Dials `target`, runs the handshake and reports the result to the event loop.
-pub(crate) async fn dial(
-    endpoint: Endpoint,
-    target: Target,
-    local: LocalNode,
-    limit: Duration,
-    inputs: mpsc::Sender<Input>,
-) {
-    let direction = Direction::Dialled(target);
-    let input = match handshake::dial(endpoint, target.addr, target.node, local, limit).await {
-        Ok(peer) => Input::Authenticated { peer: Box::new(peer), direction },
-        Err(failure) => Input::Failed { failure, direction },
-    };
-    // The event loop may already have ended.
-    let _ = inputs.send(input).await;
 }

@@ -7,7 +7,8 @@ use bytes::{BufMut, Bytes, BytesMut};
 use foca::Codec;
 
 use crate::{
-    membership::{Identity, codec::PacketCodec},
+    identity::Identity,
+    membership::codec::PacketCodec,
     slot,
     wire::{
         address::Address,

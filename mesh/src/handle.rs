@@ -6,21 +6,21 @@ use std::{
     collections::BTreeMap,
     future::Future,
     net::SocketAddr,
-    sync::{
-        Arc,
-        atomic::{AtomicU64, AtomicUsize, Ordering::Relaxed},
-    },
+    sync::{Arc, atomic::Ordering::Relaxed},
     time::Duration,
 };
 
-use arc_swap::ArcSwap;
 use bytes::Bytes;
 use tokio::sync::{mpsc, oneshot};
 
 use crate::{
-    BatchError, ClusterKeys, LANES, NodeId, Pipe, PipeError, PipeUse, RefusalReason, RequestError, RotateError,
-    SendError, View, driver::Input, handshake::LocalNode, lane::Lane, link::Link, membership::Identity, pipe,
-    refusals::Refusals,
+    BatchError, ClusterKeys, LANES, NodeId, Pipe, PipeError, PipeUse, RequestError, RotateError, SendError, View,
+    input::Input,
+    lane::Lane,
+    link::Link,
+    pipe,
+    shared::Shared,
+    stats::{Stats, count},
 };
 
 /// A cheaply cloneable handle for sending frames and requests from any thread.
@@ -28,20 +28,6 @@ use crate::{
 pub struct Mesh {
     pub(crate) shared: Arc<Shared>,
     pub(crate) inputs: mpsc::Sender<Input>,
-}
-
-/// The state shared by the driver, its tasks and the handles.
-#[derive(Debug)]
-pub(crate) struct Shared {
-    pub(crate) me: ArcSwap<Identity>,
-    pub(crate) links: ArcSwap<BTreeMap<NodeId, Arc<Link>>>,
-    pub(crate) view: ArcSwap<View>,
-    pub(crate) address: SocketAddr,
-    pub(crate) buffers: (usize, usize),
-    /// The number of other nodes that the seeds name.
-    pub(crate) seeded: AtomicUsize,
-    pub(crate) counters: Counters,
-    pub(crate) refusals: Refusals,
 }
 
 /// Whether frames can be sent to a member.
@@ -103,122 +89,6 @@ impl LinkInfo {
     /// The sum of one counter over all lanes.
     pub fn sum(&self, counter: impl Fn(&LaneInfo) -> u64) -> u64 {
         self.lanes.iter().map(counter).sum()
-    }
-}
-
-/// Counters of the whole mesh since start, for metrics.
-#[derive(Clone, Default, PartialEq, Eq, Debug)]
-pub struct Stats {
-    /// Links that came up.
-    pub links_up: u64,
-    /// Links that broke or were replaced.
-    pub links_down: u64,
-    /// Outbound connection attempts.
-    pub dials: u64,
-    /// Outbound connection attempts that failed.
-    pub dials_failed: u64,
-    /// Inbound connections whose handshake failed.
-    pub accepts_failed: u64,
-    /// Inbound connections refused because too many handshakes were pending.
-    pub accepts_refused: u64,
-    /// Gossip packets sent.
-    pub gossip_sent: u64,
-    /// Gossip packets received.
-    pub gossip_received: u64,
-    /// Gossip packets dropped because there was no link to their destination.
-    pub gossip_unsent: u64,
-    /// Gossip packets or rosters that could not be decoded.
-    pub gossip_malformed: u64,
-    /// Rosters exchanged.
-    pub rosters: u64,
-    /// Views published.
-    pub views: u64,
-    /// Times this node rejoined after the cluster had declared it down.
-    pub renewals: u64,
-    /// Times a member failed both the direct and the indirect probe.
-    pub probes_failed: u64,
-    /// The timer lag, in milliseconds, that paused failure detection; zero while it is not paused.
-    pub lag_ms: u64,
-    /// Frames refused because a lane was full.
-    pub frames_refused: u64,
-    /// Frames of an unknown kind or version that the sender marked as skippable.
-    pub frames_skipped: u64,
-    /// Bytes sent through pipes.
-    pub pipe_bytes_sent: u64,
-    /// Bytes received through pipes.
-    pub pipe_bytes_received: u64,
-    /// Refused connections and messages, in the order of [`RefusalReason::ALL`].
-    pub refused: [u64; RefusalReason::ALL.len()],
-    /// Receive buffer the kernel granted, in bytes.
-    pub receive_buffer: u64,
-    /// Send buffer the kernel granted, in bytes.
-    pub send_buffer: u64,
-}
-
-macro_rules! counters {
-    ($($name:ident),*) => {
-        /// The atomic counters behind [`Stats`].
-        #[derive(Debug, Default)]
-        pub(crate) struct Counters {
-            $(pub(crate) $name: AtomicU64,)*
-        }
-
-        impl Counters {
-            fn read(&self) -> Stats {
-                Stats { $($name: self.$name.load(Relaxed),)* ..Stats::default() }
-            }
-        }
-    };
-}
-
-counters!(
-    links_up,
-    links_down,
-    dials,
-    dials_failed,
-    accepts_failed,
-    accepts_refused,
-    gossip_sent,
-    gossip_received,
-    gossip_unsent,
-    gossip_malformed,
-    rosters,
-    views,
-    renewals,
-    probes_failed,
-    lag_ms,
-    frames_refused,
-    frames_skipped,
-    pipe_bytes_sent,
-    pipe_bytes_received
-);
-
-/// Adds `number` to a counter.
-pub(crate) fn add(counter: &AtomicU64, number: usize) {
-    counter.fetch_add(u64::try_from(number).unwrap_or(0), Relaxed);
-}
-
-/// Increments a counter.
-pub(crate) fn count(counter: &AtomicU64) {
-    counter.fetch_add(1, Relaxed);
-}
-
-impl Stats {
-    /// The number of refusals with this reason.
-    pub fn refused_for(&self, reason: RefusalReason) -> u64 {
-        self.refused[reason as usize]
-    }
-}
-
-impl Shared {
-    /// Counts skipped frames.
-    pub(crate) fn count_skipped(&self, frames: u64) {
-        self.counters.frames_skipped.fetch_add(frames, Relaxed);
-    }
-
-    /// The local side of a handshake that starts now.
-    pub(crate) fn local_node(&self) -> LocalNode {
-        LocalNode { me: Identity::clone(&self.me.load()), linked: !self.links.load().is_empty() }
     }
 }
 
@@ -295,8 +165,11 @@ impl Mesh {
         purpose: PipeUse,
         head: Bytes,
     ) -> impl Future<Output = Result<Pipe, PipeError>> + Send + use<> {
-        let (link, shared) = (self.shared.links.load().get(&to).cloned(), self.shared.clone());
-        async move { pipe::open(link.ok_or(PipeError::NoLink)?, shared, purpose, head).await }
+        let (link, counters) = (self.shared.links.load().get(&to).cloned(), self.shared.counters.clone());
+        async move {
+            let link = link.ok_or(PipeError::NoLink)?;
+            pipe::open(&link.connection, &link.pipes, counters, purpose, head).await
+        }
     }
 
     /// The latest view of the cluster.
@@ -358,7 +231,7 @@ impl Mesh {
         let bytes = |bytes: usize| u64::try_from(bytes).unwrap_or(u64::MAX);
         let (receive, send) = self.shared.buffers;
         let (receive_buffer, send_buffer) = (bytes(receive), bytes(send));
-        Stats { receive_buffer, send_buffer, refused: self.shared.refusals.read(), ..self.shared.counters.read() }
+        Stats { receive_buffer, send_buffer, ..self.shared.counters.read() }
     }
 
     fn count_if_full(&self, sent: Result<(), SendError>) -> Result<(), SendError> {

@@ -14,10 +14,9 @@ use tokio::time::timeout;
 use crate::{
     NodeId, RunError,
     close::{CloseCode, Failure, FailureKind, close},
-    endpoint::priority,
+    identity::Identity,
     lane::fill,
-    membership::Identity,
-    tls,
+    priority, tls,
     wire::{
         control::{Hello, MAX_HELLO},
         header::{Decoder, Kind, frame},

@@ -27,17 +27,22 @@ mod error;
 mod event;
 mod handle;
 mod handshake;
+mod identity;
+mod input;
 mod key;
 mod lane;
 mod link;
 mod membership;
 mod peers;
 mod pipe;
+mod priority;
 mod refusals;
 mod request;
 mod ring;
 mod rng;
 mod seeds;
+mod shared;
+mod stats;
 mod tls;
 mod view;
 
@@ -45,13 +50,14 @@ pub use config::{Config, Timings};
 pub use driver::{Driver, bind};
 pub use error::{BatchError, BindError, KeyError, RequestError, RotateError, RunError, SendError};
 pub use event::{Event, Handler, Responder};
-pub use handle::{LaneInfo, LinkInfo, LinkState, Mesh, Stats};
+pub use handle::{LaneInfo, LinkInfo, LinkState, Mesh};
 pub use key::{ClusterKey, ClusterKeys};
 pub use lane::{LANE_HARD_BYTES, LANE_SOFT_BYTES, LANE_SPARE_BYTES, MAX_FRAME, MAX_MESSAGE};
 pub use pipe::{MAX_HEAD, Pipe, PipeError, PipeUse};
 pub use refusals::RefusalReason;
 pub use request::{MAX_ANSWER, MAX_REQUEST};
 pub use ring::Table;
+pub use stats::Stats;
 pub use view::{Member, MemberState, View};
 
 /// The number of slots in a cluster. A slot is the unit of ownership. The number never changes and is checked in every

@@ -14,7 +14,6 @@
 //! possibly late. Equal seeds and inputs give equal outputs.
 
 pub(crate) mod codec;
-mod identity;
 mod roster;
 #[cfg(test)]
 mod tests;
@@ -31,10 +30,10 @@ use std::{
 use bytes::Bytes;
 use foca::{Foca, Member, NoCustomBroadcast, Notification, PeriodicParams, State, Timer};
 
-pub(crate) use self::identity::Identity;
 use self::{codec::PacketCodec, roster::Roster, timers::Timers};
 use crate::{
     NodeId, Timings, View,
+    identity::Identity,
     rng::SplitMix,
     wire::control::{CodecError, decode_roster, encode_roster},
 };

@@ -16,17 +16,16 @@ use std::sync::{
 };
 
 use bytes::{BufMut, Bytes};
-use quinn::{RecvStream, SendStream, VarInt};
+use quinn::{Connection, RecvStream, SendStream, VarInt};
 use tokio::sync::OwnedSemaphorePermit;
 
 use budget::Account;
 pub(crate) use budget::{PIPES, Pipes, WORST};
 
 use crate::{
-    endpoint::priority,
-    handle::{Shared, add},
-    link::Link,
+    priority,
     refusals::RefusalReason,
+    stats::{Counters, add},
     wire::header::{Decoder, Kind, frame},
 };
 
@@ -88,7 +87,7 @@ pub struct Pipe {
     account: Account,
     /// Flow control for received bytes.
     unacked: Mutex<Unacked>,
-    shared: Arc<Shared>,
+    counters: Arc<Counters>,
     /// Counts against the limit of open pipes, if this node opened the pipe.
     _permit: Option<OwnedSemaphorePermit>,
 }
@@ -110,17 +109,18 @@ struct Unacked {
 
 /// Opens a pipe over a link.
 pub(crate) async fn open(
-    link: Arc<Link>,
-    shared: Arc<Shared>,
+    connection: &Connection,
+    pipes: &Pipes,
+    counters: Arc<Counters>,
     purpose: PipeUse,
     head: Bytes,
 ) -> Result<Pipe, PipeError> {
     if head.len() > MAX_HEAD {
         return Err(PipeError::TooLarge);
     }
-    let permit = link.pipes.permit(purpose).ok_or(PipeError::Full)?;
-    let (send, recv) = link.connection.open_bi().await.map_err(|_| PipeError::Lost)?;
-    let pipe = Pipe::new((send, recv), Decoder::new(PIECE), &link.pipes, purpose, shared, Some(permit));
+    let permit = pipes.permit(purpose).ok_or(PipeError::Full)?;
+    let (send, recv) = connection.open_bi().await.map_err(|_| PipeError::Lost)?;
+    let pipe = Pipe::new((send, recv), Decoder::new(PIECE), pipes, purpose, counters, Some(permit));
     let mut body = Vec::with_capacity(1 + head.len());
     body.push(purpose as u8);
     body.extend_from_slice(&head);
@@ -131,8 +131,8 @@ pub(crate) async fn open(
 /// Creates the pipe that a peer opened with the frame `body`, and returns it with its head. `decoder` holds the bytes
 /// after that frame.
 pub(crate) fn accept(
-    link: &Link,
-    shared: Arc<Shared>,
+    pipes: &Pipes,
+    counters: Arc<Counters>,
     streams: (SendStream, RecvStream),
     mut decoder: Decoder,
     body: &Bytes,
@@ -140,7 +140,7 @@ pub(crate) fn accept(
     let purpose = PipeUse::from_byte(*body.first()?)?;
     let head = Some(body.slice(1..)).filter(|head| head.len() <= MAX_HEAD)?;
     decoder.allow(PIECE);
-    Some((head, Pipe::new(streams, decoder, &link.pipes, purpose, shared, None)))
+    Some((head, Pipe::new(streams, decoder, pipes, purpose, counters, None)))
 }
 
 impl Pipe {
@@ -149,7 +149,7 @@ impl Pipe {
         decoder: Decoder,
         pipes: &Pipes,
         purpose: PipeUse,
-        shared: Arc<Shared>,
+        counters: Arc<Counters>,
         permit: Option<OwnedSemaphorePermit>,
     ) -> Pipe {
         // This fails only on a closed stream, which the next write reports.
@@ -160,7 +160,7 @@ impl Pipe {
             reader: Reader { stream, decoder }.into(),
             account: Account::new(pipes.budget(purpose)),
             unacked: Mutex::default(),
-            shared,
+            counters,
             _permit: permit,
         }
     }
@@ -174,7 +174,7 @@ impl Pipe {
         while !bytes.is_empty() {
             let piece = bytes.split_to(bytes.len().min(PIECE));
             self.account.reserve(piece.len()).await;
-            add(&self.shared.counters.pipe_bytes_sent, piece.len());
+            add(&self.counters.pipe_bytes_sent, piece.len());
             self.write(frame(Kind::Piece, &piece)).await?;
         }
         Ok(())
@@ -190,10 +190,10 @@ impl Pipe {
         let Reader { stream, decoder } = &mut *reader;
         loop {
             let polled = decoder.poll_frame();
-            self.shared.count_skipped(decoder.take_skipped());
+            self.counters.count_skipped(decoder.take_skipped());
             match polled {
                 Ok(Some((Kind::Piece, piece))) if self.count_received(piece.len()) => {
-                    add(&self.shared.counters.pipe_bytes_received, piece.len());
+                    add(&self.counters.pipe_bytes_received, piece.len());
                     return Ok(Some(piece));
                 }
                 Ok(Some((Kind::PipeAck, body))) if self.account.acknowledge(&body) => {}
@@ -251,7 +251,7 @@ impl Pipe {
     }
 
     fn malformed(&self) -> PipeError {
-        self.shared.refusals.count(RefusalReason::Question);
+        self.counters.refusals.count(RefusalReason::Question);
         PipeError::Malformed
     }
 

@@ -23,9 +23,7 @@ use tokio::{
 };
 
 use crate::{
-    MAX_MESSAGE, RequestError,
-    endpoint::priority,
-    pipe,
+    MAX_MESSAGE, RequestError, pipe, priority,
     wire::{
         control::MAX_ROSTER,
         header::{Decoder, HEADER, Kind, frame, put_header},

@@ -3,8 +3,8 @@
 //! Nodes are letters, and each apostrophe after a letter marks a restart.
 
 use crate::{
-    invariants::Violation,
-    rules::{Action, Bounds, Changes, Source},
+    bounds::{Bounds, Changes},
+    rules::{Action, Source},
     state::{Member, ReplicaSet, State},
 };
 
@@ -16,17 +16,6 @@ pub(crate) fn title(bounds: &Bounds) -> String {
         Changes::All => "failover and handover",
     };
     format!("{nodes} nodes, {messages} messages, {terms} terms, {crashes} crash, {forks} new lineage, {changes}")
-}
-
-/// Describes a violated invariant.
-pub(crate) fn violation(violated: Violation) -> &'static str {
-    match violated {
-        Violation::TwoFrames => "two frames were committed at the same lineage and offset",
-        Violation::NotInherited => "a later owner in the lineage lacks a committed frame",
-        Violation::TwoBranches => "two terms were elected as successors of the same term",
-        Violation::Unreplicated => "a frame was first committed while the replica lacked it",
-        Violation::Lost => "a frame that two nodes held is lost",
-    }
 }
 
 /// The letter that stands for a node.

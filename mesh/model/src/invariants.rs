@@ -42,7 +42,13 @@ impl Model for Rules {
     }
 
     fn describe_violation(violation: Violation) -> &'static str {
-        describe::violation(violation)
+        match violation {
+            Violation::TwoFrames => "two frames were committed at the same lineage and offset",
+            Violation::NotInherited => "a later owner in the lineage lacks a committed frame",
+            Violation::TwoBranches => "two terms were elected as successors of the same term",
+            Violation::Unreplicated => "a frame was first committed while the replica lacked it",
+            Violation::Lost => "a frame that two nodes held is lost",
+        }
     }
 
     fn describe_step(action: Action, state: &State) -> String {

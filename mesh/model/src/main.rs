@@ -3,6 +3,7 @@
 //! The exit code is 0 only if every invariant held in every visited state, every goal was reached and every injected
 //! bug was found.
 
+mod bounds;
 mod bugs;
 mod clock;
 mod describe;

@@ -10,6 +10,7 @@
 //! - a second partition. A node that leaves an owner during a merge and becomes an owner through a second partition may
 //!   deliver a message twice.
 
+mod action;
 mod bugs;
 mod delivery;
 mod describe;

@@ -7,9 +7,10 @@
 use std::{fmt::Debug, time::Duration};
 
 use crate::{
+    bounds::{Bounds, Changes},
     bugs::Bug,
     merge::{self, MergeRules},
-    rules::{Bounds, Changes, Rules},
+    rules::Rules,
     search::{Budget, Model, SearchResult, Trace, search},
 };
 

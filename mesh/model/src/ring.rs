@@ -3,7 +3,7 @@
 //! A proposed replica set consists of distinct nodes, each in its current incarnation.
 
 use crate::{
-    rules::{Bounds, Changes},
+    bounds::{Bounds, Changes},
     state::{NONE, OWNER, REPLICA, ReplicaSet, State, WITNESS},
 };
 

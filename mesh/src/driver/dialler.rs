@@ -10,19 +10,22 @@ use std::{
     time::{Duration, Instant},
 };
 
+use quinn::Endpoint;
 use tokio::sync::mpsc;
 use tokio_util::task::TaskTracker;
 
-use super::{Input, dial};
+use super::context::Context;
 use crate::{
     Config, NodeId, clock,
     endpoint::Transport,
-    handle::{Shared, count},
-    handshake::{Direction, Target},
-    link::{Context, Link},
+    handshake::{self, Direction, LocalNode, Target},
+    input::Input,
+    link::Link,
     peers::Peers,
     rng::SplitMix,
     seeds::{self, Seeds},
+    shared::Shared,
+    stats::count,
 };
 
 /// Dials peers and seeds when their schedules are due.
@@ -118,4 +121,15 @@ impl Dialler {
         );
         self.tracker.spawn(dial);
     }
+}
+
+/// Dials `target`, runs the handshake and reports the result to the event loop.
+async fn dial(endpoint: Endpoint, target: Target, local: LocalNode, limit: Duration, inputs: mpsc::Sender<Input>) {
+    let direction = Direction::Dialled(target);
+    let input = match handshake::dial(endpoint, target.addr, target.node, local, limit).await {
+        Ok(peer) => Input::Authenticated { peer: Box::new(peer), direction },
+        Err(failure) => Input::Failed { failure, direction },
+    };
+    // The event loop may already have ended.
+    let _ = inputs.send(input).await;
 }

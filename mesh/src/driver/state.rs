@@ -16,18 +16,19 @@ use bytes::Bytes;
 use quinn::ConnectionError;
 use tokio::sync::oneshot;
 
-use super::{Input, dialler::Dialler};
+use super::{context::Context, dialler::Dialler, failure_log::FailureLog, link_tasks};
 use crate::{
     ClusterKeys, Config, Event, Handler, NodeId, RefusalReason, RotateError, RunError,
     close::{CloseCode, Failure, FailureKind, close},
     endpoint::Transport,
-    handle::count,
     handshake::{Authenticated, Direction, superseded, twin},
-    link::{self, Context, Link},
-    membership::{Identity, Membership, Output},
+    identity::Identity,
+    input::Input,
+    link::Link,
+    membership::{Membership, Output},
     peers::{Verdict, decide},
-    refusals::FailureLog,
     rng::SplitMix,
+    stats::count,
 };
 
 /// The mutable state of the event loop.
@@ -192,7 +193,7 @@ impl<H: Handler> State<H> {
         let Some(link) = self.links.get(&with) else { return };
         count(&self.context.shared.counters.rosters);
         let (inputs, limit) = (self.context.inputs.clone(), self.config.timings.dial_timeout);
-        self.context.tracker.spawn(link::push_pull(inputs, link.clone(), self.membership.roster(), limit));
+        self.context.tracker.spawn(link_tasks::push_pull(inputs, link.clone(), self.membership.roster(), limit));
     }
 
     fn handle_roster(&mut self, body: Bytes, reply: Option<oneshot::Sender<Bytes>>, now: Instant) {
@@ -206,7 +207,7 @@ impl<H: Handler> State<H> {
 
     fn refuse_gossip(&self, error: &dyn std::fmt::Display) {
         count(&self.context.shared.counters.gossip_malformed);
-        self.context.shared.refusals.count(RefusalReason::Gossip);
+        self.context.shared.counters.refusals.count(RefusalReason::Gossip);
         tracing::debug!(%error, "malformed gossip");
     }
 
@@ -231,7 +232,7 @@ impl<H: Handler> State<H> {
             (Verdict::Close(code), _, _) => self.reject(&authenticated, direction, code, &format!("{code:?}"), now),
             (Verdict::ProbeEarlier, _, Some(earlier)) => {
                 let (inputs, roster) = (self.context.inputs.clone(), self.membership.roster());
-                self.context.tracker.spawn(link::probe_earlier(
+                self.context.tracker.spawn(link_tasks::probe_earlier(
                     inputs,
                     earlier.clone(),
                     roster,
@@ -275,15 +276,15 @@ impl<H: Handler> State<H> {
     ) {
         close(&authenticated.connection, code, words);
         if let Some(reason) = Failure::closed_locally(code, words).refusal {
-            self.context.shared.refusals.count(reason);
+            self.context.shared.counters.refusals.count(reason);
         }
         self.dialler.handle_failed(direction, now);
     }
 
     /// Makes the connection the link to its node.
     fn link(&mut self, authenticated: Authenticated, now: Instant) {
-        let observed = authenticated.hello.observed;
-        let (connection, mut peer, control) = link::split(authenticated);
+        let Authenticated { connection, hello, control } = authenticated;
+        let (observed, mut peer) = (hello.observed, hello.identity);
         let remote = connection.remote_address().ip().to_canonical();
         if peer.addr.ip().is_loopback() && !remote.is_loopback() {
             // The peer does not know its external address yet, so use the observed one.
@@ -304,7 +305,7 @@ impl<H: Handler> State<H> {
         count(&self.context.shared.counters.links_up);
         tracing::info!(node = %peer.node, generation = peer.generation, name = %peer.name, "link up");
         self.context.handler.handle(Event::LinkUp { node: peer.node, generation: peer.generation });
-        link::start(&self.context, &link, control, lower, waiting);
+        link_tasks::start(&self.context, &link, control, lower, waiting);
         self.membership.handle_link_up(peer, now);
     }
 
@@ -325,7 +326,7 @@ impl<H: Handler> State<H> {
     /// Handles the end of a link's connection, whether it was closed by either side or lost.
     fn handle_ended(&mut self, link: &Arc<Link>, error: ConnectionError, now: Instant) -> Result<(), RunError> {
         if let Some(fault) = link.fault() {
-            self.context.shared.refusals.count(RefusalReason::Malformed);
+            self.context.shared.counters.refusals.count(RefusalReason::Malformed);
             self.handle_closed(link, fault, now);
             return Ok(());
         }
@@ -340,7 +341,7 @@ impl<H: Handler> State<H> {
     /// Counts the failure's refusal, if any, and returns an error if another process holds this node's ordinal.
     fn check_failure(&self, failure: Failure) -> Result<(), RunError> {
         if let Some(reason) = failure.refusal {
-            self.context.shared.refusals.count(reason);
+            self.context.shared.counters.refusals.count(reason);
         }
         let (node, reason) = (self.config.node, failure.reason);
         match failure.kind {

@@ -2,7 +2,7 @@
 //!
 //! Each test drives a raw QUIC connection against a real driver on the same runtime.
 
-use bytes::BytesMut;
+use bytes::{Bytes, BytesMut};
 use quinn::{Connection, ConnectionError, Endpoint, SendStream};
 
 use super::*;

@@ -19,7 +19,7 @@ use std::{
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use foca::{Member, State};
 
-use crate::{LANES, NodeId, SLOTS, config::MAX_NAME, membership::Identity, wire::header::FrameError};
+use crate::{LANES, NodeId, SLOTS, config::MAX_NAME, identity::Identity, wire::header::FrameError};
 
 /// The oldest link protocol version that this build supports.
 pub(crate) const PROTOCOL_OLDEST: u16 = 1;

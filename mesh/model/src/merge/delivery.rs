@@ -3,7 +3,7 @@
 //! An owner commits only frames that its replica holds, and commits nothing while it yields to another owner.
 
 use super::{
-    rules::{Action, Steps},
+    action::{Action, Steps},
     state::{NONE, Node, Publish, Replica, Role, State},
 };
 

@@ -1,6 +1,6 @@
 //! Describes the steps of the merge model for the report. Nodes are letters; messages and lineages are numbers.
 
-use super::{rules::Action, state::State};
+use super::{action::Action, state::State};
 use crate::describe::name;
 
 /// Describes a step; `state` is its result.

@@ -3,7 +3,8 @@
 //! A crash erases the node's memory. Its disk either survives completely or is lost completely.
 
 use super::{
-    rules::{Action, MergeRules, Steps},
+    action::{Action, Steps},
+    rules::MergeRules,
     state::{NONE, Node, Publish, Replica, State},
 };
 

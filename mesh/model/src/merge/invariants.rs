@@ -4,8 +4,9 @@
 //! message.
 
 use super::{
+    action::{Action, Steps},
     describe,
-    rules::{Action, Bounds, MergeRules, Steps},
+    rules::{Bounds, MergeRules},
     state::{Entry, Node, State},
 };
 use crate::search::Model;

@@ -7,7 +7,8 @@ use std::time::Duration;
 use super::{World, all_nodes, scenario::Kind, seconds};
 use crate::{
     MemberState, NodeId, Timings,
-    membership::{Identity, MAX_PACKET, Member, Membership, Output},
+    identity::Identity,
+    membership::{MAX_PACKET, Member, Membership, Output},
     rng::SplitMix,
     wire::control::encode_roster,
 };

@@ -12,11 +12,7 @@ use bytes::Bytes;
 
 use super::{ProcessId, address};
 use crate::{
-    NodeId, Timings, View,
-    membership::{Identity, Membership},
-    peers::Peers,
-    rng::SplitMix,
-    seeds::Seeds,
+    NodeId, Timings, View, identity::Identity, membership::Membership, peers::Peers, rng::SplitMix, seeds::Seeds,
 };
 
 pub(in crate::membership) struct Node {
