@@ -217,7 +217,10 @@ mod tests {
         #![proptest_config(ProptestConfig::with_cases(48))]
 
         #[test]
-        fn a_lost_owner_is_succeeded_by_its_replica(set in prop::collection::btree_set(0_u16..200, 2..20), pick in 0_usize..20) {
+        fn a_lost_owner_is_succeeded_by_its_replica(
+            set in prop::collection::btree_set(0_u16..200, 2..20),
+            pick in 0_usize..20,
+        ) {
             let all = nodes(set);
             let lost = all[pick % all.len()];
             let before = Table::build(&all);

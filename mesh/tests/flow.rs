@@ -17,7 +17,7 @@ use std::{
 
 use bytes::Bytes;
 use common::{
-    Node, config, formed,
+    Node, SetOnDrop, config, formed,
     proxy::{Faults, Proxy},
     two, wait,
 };
@@ -109,13 +109,7 @@ fn saturated(work: impl FnOnce(&Node, &Node)) {
                 }
             });
         }
-        struct Done<'a>(&'a AtomicBool);
-        impl Drop for Done<'_> {
-            fn drop(&mut self) {
-                self.0.store(true, SeqCst);
-            }
-        }
-        let _done = Done(done);
+        let _done = SetOnDrop(done);
         wait("four full lanes", Duration::from_secs(10), || (0..LANES).all(|number| lane(first, number).refused > 0));
         work(first, second);
     });
@@ -181,7 +175,7 @@ fn large_frames_and_replies_arrive_intact_and_in_order() {
     assert!(second.recorder.seen.lock().unwrap().frames[&(0, 0)] == frames);
     assert_eq!(second.mesh.received_bytes(NodeId(0), 0), frames.iter().map(|frame| frame.len() as u64).sum::<u64>());
 
-    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
+    let runtime = common::runtime();
     let reply = runtime.block_on(first.mesh.request(NodeId(1), Bytes::from_static(b"huge"), Duration::from_secs(10)));
     assert_eq!(reply.map(|reply| reply.len()), Ok(3 * mesh::MAX_ANSWER));
 }

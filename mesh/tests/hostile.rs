@@ -19,7 +19,7 @@ use std::{
 
 use bytes::Bytes;
 use common::{
-    Node, config, formed, key,
+    Node, SetOnDrop, config, formed, key,
     proxy::Proxy,
     raw_peer::{APPLICATION, GOSSIP, HELLO, LANE, PUSH_PULL, REQUEST, RawPeer, frame, hello, raw},
     two, wait,
@@ -53,12 +53,6 @@ fn state(node: &Node) -> State {
 /// Runs `work` while the two nodes exchange frames, and also returns the slowest round trip. Each frame must arrive
 /// within five seconds, which allows for an overloaded machine.
 fn beside_canary<T>(nodes: &[Node; 2], work: impl FnOnce() -> T) -> (T, Duration) {
-    struct Done<'a>(&'a AtomicBool);
-    impl Drop for Done<'_> {
-        fn drop(&mut self) {
-            self.0.store(true, SeqCst);
-        }
-    }
     let before = nodes.each_ref().map(state);
     let done = AtomicBool::new(false);
     let result = std::thread::scope(|scope| {
@@ -83,7 +77,7 @@ fn beside_canary<T>(nodes: &[Node; 2], work: impl FnOnce() -> T) -> (T, Duration
             slowest
         });
         let result = {
-            let _done = Done(&done);
+            let _done = SetOnDrop(&done);
             work()
         };
         (result, canary.join().unwrap())

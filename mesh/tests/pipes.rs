@@ -27,7 +27,7 @@ use mesh::{MAX_HEAD, NodeId, Pipe, PipeError, PipeUse, RefusalReason};
 const WINDOW: usize = 32 << 10;
 
 fn block<T>(work: impl Future<Output = T>) -> T {
-    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
+    let runtime = common::runtime();
     runtime.block_on(async { tokio::time::timeout(Duration::from_secs(20), work).await.unwrap() })
 }
 

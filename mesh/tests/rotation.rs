@@ -17,7 +17,7 @@ use std::{
 };
 
 use bytes::Bytes;
-use common::{Node, config, formed, key, three, wait};
+use common::{Node, SetOnDrop, config, formed, key, three, wait};
 use mesh::{ClusterKey, ClusterKeys, Config, NodeId, RefusalReason};
 
 fn new_key() -> ClusterKey {
@@ -29,18 +29,12 @@ fn both() -> ClusterKeys {
 }
 
 fn rotate(node: &Node, keys: impl Into<ClusterKeys>) {
-    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
+    let runtime = common::runtime();
     runtime.block_on(node.mesh.rotate(keys.into())).unwrap();
 }
 
 /// Runs `work` while every node sends numbered frames to every other.
 fn under_traffic(nodes: &[Node], work: impl FnOnce()) {
-    struct Done<'a>(&'a AtomicBool);
-    impl Drop for Done<'_> {
-        fn drop(&mut self) {
-            self.0.store(true, SeqCst);
-        }
-    }
     let done = AtomicBool::new(false);
     std::thread::scope(|scope| {
         for (from, node) in nodes.iter().enumerate() {
@@ -58,7 +52,7 @@ fn under_traffic(nodes: &[Node], work: impl FnOnce()) {
                 }
             });
         }
-        let _done = Done(&done);
+        let _done = SetOnDrop(&done);
         work();
     });
 }

@@ -453,7 +453,8 @@ fn owner_gone(world: &mut World, left: &[u16]) {
     });
     let (sent, bytes, most) = world.count();
     println!(
-        "an owner is gone: {sent} messages, {bytes} bytes, {most} of them to the busiest node; {took:.2} s of one core for all nodes"
+        "an owner is gone: {sent} messages, {bytes} bytes, {most} of them to the busiest node; \
+         {took:.2} s of one core for all nodes"
     );
 }
 
@@ -475,6 +476,7 @@ fn node_joins(world: &mut World, count: u16, left: &[u16]) {
     });
     let (sent, bytes, most) = world.count();
     println!(
-        "a node joins: {sent} messages, {bytes} bytes, {most} of them to the busiest node; {took:.2} s of one core for all nodes"
+        "a node joins: {sent} messages, {bytes} bytes, {most} of them to the busiest node; \
+         {took:.2} s of one core for all nodes"
     );
 }

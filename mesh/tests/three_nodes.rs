@@ -114,7 +114,7 @@ fn a_stopped_node_is_detected_and_rejoins_with_a_higher_generation() {
 #[test]
 fn a_node_that_leaves_is_gone_from_every_view_within_a_second() {
     let (nodes, _) = three();
-    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
+    let runtime = common::runtime();
     runtime.block_on(nodes[1].mesh.drain());
     wait("the draining node to own nothing", Duration::from_secs(2), || {
         nodes.iter().all(|node| node.members() == [0, 2])
@@ -206,7 +206,7 @@ fn a_node_with_another_cluster_key_is_refused() {
 #[test]
 fn requests_are_answered_refused_or_time_out() {
     let (nodes, _) = three();
-    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
+    let runtime = common::runtime();
     let request = |to: u16, body: &'static [u8]| {
         runtime.block_on(nodes[0].mesh.request(NodeId(to), Bytes::from_static(body), Duration::from_secs(5)))
     };
@@ -227,7 +227,7 @@ fn requests_are_answered_refused_or_time_out() {
 #[test]
 fn a_request_ends_when_its_link_does() {
     let (mut nodes, _) = three();
-    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
+    let runtime = common::runtime();
     let pending = nodes[0].mesh.request(NodeId(2), Bytes::from_static(b"keep"), Duration::from_secs(60));
     wait("the request to arrive", Duration::from_secs(2), || nodes[2].recorder.seen.lock().unwrap().kept.len() == 1);
     drop(std::mem::replace(&mut nodes[2], Node::join(9, 1, &[])));
@@ -294,7 +294,7 @@ fn a_receiver_that_holds_every_lane_still_replies_to_requests_and_stays_a_member
             nodes[0].mesh.send(NodeId(1), lane, chunk.clone()) == Err(SendError::Full)
         });
     }
-    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
+    let runtime = common::runtime();
     let large = Bytes::from([&b"echo"[..], &vec![1; 512 << 10]].concat());
     for _ in 0..4 {
         let pending = nodes[0].mesh.request(NodeId(1), large.clone(), Duration::from_secs(5));

@@ -45,7 +45,7 @@ fn frames_per_second_of_two_hundred_bytes() {
 #[ignore = "a measurement: run it alone, in release"]
 fn round_trips_of_requests() {
     let [first, _second] = two();
-    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
+    let runtime = common::runtime();
     let mut took: Vec<Duration> = (0..5000)
         .map(|_| {
             let start = Instant::now();

@@ -4,13 +4,17 @@
 //! more than the size of its input. Layout, big-endian:
 //!
 //! ```text
-//! kind u8 | version u8 | shard u8 | except count u8 | room len u16 | room | (except len u16, except)* | payload …to the end
+//! kind u8 | version u8 | shard u8 | except count u8 | room len u16 | room
+//! (except len u16, except)* | payload …to the end
 //! ```
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use bytestring::ByteString;
 
-use super::message::DecodeError;
+use super::{
+    fields::{put_name, take_name},
+    message::DecodeError,
+};
 use crate::room::RoomKey;
 
 /// The kind byte of a direct event.
@@ -67,25 +71,13 @@ impl Direct {
             (kind, _) => return Err(DecodeError::UnknownKind(kind)),
         }
         let (shard, count) = (bytes.get_u8(), bytes.get_u8());
-        let room = RoomKey::from_bytes(take_name(&mut bytes)?).ok_or(DecodeError::MalformedName)?;
+        let room = RoomKey::from_bytes(take_name(&mut bytes)?.into_bytes()).ok_or(DecodeError::MalformedName)?;
         let mut except = Vec::new();
         for _ in 0..count {
-            let name = ByteString::try_from(take_name(&mut bytes)?).map_err(|_| DecodeError::MalformedName)?;
-            except.push(name);
+            except.push(take_name(&mut bytes)?);
         }
         Ok(Direct { shard, room, except, payload: bytes })
     }
-}
-
-pub(super) fn put_name(out: &mut BytesMut, name: &[u8]) {
-    let name = &name[..name.len().min(usize::from(u16::MAX))];
-    out.put_u16(u16::try_from(name.len()).unwrap_or(u16::MAX));
-    out.put_slice(name);
-}
-
-pub(super) fn take_name(bytes: &mut Bytes) -> Result<Bytes, DecodeError> {
-    let len = usize::from(bytes.try_get_u16().map_err(|_| DecodeError::Truncated)?);
-    if bytes.len() < len { Err(DecodeError::Truncated) } else { Ok(bytes.split_to(len)) }
 }
 
 #[cfg(test)]
@@ -119,7 +111,10 @@ mod tests {
 
     proptest! {
         #[test]
-        fn any_bytes_are_read_or_refused(mut bytes in proptest::collection::vec(any::<u8>(), 0..64), valid_header: bool) {
+        fn any_bytes_are_read_or_refused(
+            mut bytes in proptest::collection::vec(any::<u8>(), 0..64),
+            valid_header: bool,
+        ) {
             if valid_header && bytes.len() > 2 {
                 bytes[..2].copy_from_slice(&[KIND, VERSION]);
             }

@@ -9,9 +9,9 @@
 //! Layout of a room frame, big-endian ([`Frame`] describes the fields):
 //!
 //! ```text
-//! kind u8 | version u8 | flags u16 | slot u16 | origin node u16 | origin shard u8 | except count u8 | id len u8 | from len u8
-//! term u32 | lineage u64 | n u64 | prev u64 | origin generation u64 | oseq u64 | time_ms u64 | room len u16
-//! room | id | from | (except len u16, except)* | payload …to the end
+//! kind u8 | version u8 | flags u16 | slot u16 | origin node u16 | origin shard u8 | except count u8
+//! id len u8 | from len u8 | term u32 | lineage u64 | n u64 | prev u64 | origin generation u64 | oseq u64
+//! time_ms u64 | room len u16 | room | id | from | (except len u16, except)* | payload …to the end
 //! ```
 
 use bincode::{BorrowDecode, Encode};
@@ -21,6 +21,7 @@ use bytestring::ByteString;
 pub use super::error::DecodeError;
 use super::{
     address::LaneKind,
+    fields::{put_name, take, take_name, take_text},
     presence::Said,
     triple::{self, Say, TermId},
 };
@@ -145,9 +146,7 @@ impl Frame {
         out.put_slice(id);
         out.put_slice(from);
         for name in except {
-            let name = &name.as_bytes()[..name.len().min(usize::from(u16::MAX))];
-            out.put_u16(u16::try_from(name.len()).unwrap_or(u16::MAX));
-            out.put_slice(name);
+            put_name(out, name.as_bytes());
         }
         out.put_slice(&self.payload);
     }
@@ -172,12 +171,11 @@ impl Frame {
         let (generation, oseq, time_ms) = (bytes.get_u64(), bytes.get_u64(), bytes.get_u64());
         let room_len = usize::from(bytes.get_u16());
         let room = RoomKey::from_bytes(take(&mut bytes, room_len)?).ok_or(DecodeError::MalformedName)?;
-        let id = take_name(&mut bytes, usize::from(id_len))?;
-        let from = take_name(&mut bytes, usize::from(from_len))?;
+        let id = take_text(&mut bytes, usize::from(id_len))?;
+        let from = take_text(&mut bytes, usize::from(from_len))?;
         let mut except = Vec::with_capacity(usize::from(excepts));
         for _ in 0..excepts {
-            let len = bytes.try_get_u16().map_err(|_| DecodeError::Truncated)?;
-            except.push(take_name(&mut bytes, usize::from(len))?);
+            except.push(take_name(&mut bytes)?);
         }
         let origin = Origin { node, generation, shard, oseq };
         Ok(Frame { room, slot, lineage, term, n, prev, origin, time_ms, flags, id, from, except, payload: bytes })
@@ -190,14 +188,6 @@ fn clamp(name: &ByteString) -> &[u8] {
 
 fn narrow(len: usize) -> u8 {
     u8::try_from(len).unwrap_or(u8::MAX)
-}
-
-fn take(bytes: &mut Bytes, len: usize) -> Result<Bytes, DecodeError> {
-    if bytes.len() < len { Err(DecodeError::Truncated) } else { Ok(bytes.split_to(len)) }
-}
-
-fn take_name(bytes: &mut Bytes, len: usize) -> Result<ByteString, DecodeError> {
-    ByteString::try_from(take(bytes, len)?).map_err(|_| DecodeError::MalformedName)
 }
 
 /// The reason why a publish was refused. Each variant corresponds to a client error code.

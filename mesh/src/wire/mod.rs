@@ -18,6 +18,7 @@ pub mod address;
 pub(crate) mod control;
 pub mod direct;
 mod error;
+pub(crate) mod fields;
 pub mod forward;
 pub(crate) mod header;
 pub mod message;

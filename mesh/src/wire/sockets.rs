@@ -10,7 +10,10 @@ use bincode::{BorrowDecode, Encode};
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use bytestring::ByteString;
 
-use super::message::DecodeError;
+use super::{
+    fields::{take_text, truncated},
+    message::DecodeError,
+};
 
 /// The version of the reply layout.
 const VERSION: u8 = 1;
@@ -105,32 +108,21 @@ impl Done {
 
     /// Decodes a reply.
     pub fn decode(mut bytes: Bytes) -> Result<Done, DecodeError> {
-        let version = bytes.try_get_u8().map_err(short)?;
+        let version = bytes.try_get_u8().map_err(truncated)?;
         if version != VERSION {
             return Err(DecodeError::UnknownVersion(version));
         }
-        let more = bytes.try_get_u8().map_err(short)? != 0;
-        let (count, refused) = (bytes.try_get_u64().map_err(short)?, bytes.try_get_u64().map_err(short)?);
+        let more = bytes.try_get_u8().map_err(truncated)? != 0;
+        let (count, refused) = (bytes.try_get_u64().map_err(truncated)?, bytes.try_get_u64().map_err(truncated)?);
         let mut sockets = Vec::new();
         while bytes.has_remaining() {
-            let id_len = usize::from(bytes.try_get_u16().map_err(short)?);
-            let body_len = bytes.try_get_u32().map_err(short)? as usize;
-            let (id, body) = (take(&mut bytes, id_len)?, take(&mut bytes, body_len)?);
+            let id_len = usize::from(bytes.try_get_u16().map_err(truncated)?);
+            let body_len = bytes.try_get_u32().map_err(truncated)? as usize;
+            let (id, body) = (take_text(&mut bytes, id_len)?, take_text(&mut bytes, body_len)?);
             sockets.push(Told { id, body });
         }
         Ok(Done { count, refused, sockets, more })
     }
-}
-
-fn take(bytes: &mut Bytes, len: usize) -> Result<ByteString, DecodeError> {
-    if bytes.len() < len {
-        return Err(DecodeError::Truncated);
-    }
-    ByteString::try_from(bytes.split_to(len)).map_err(|_| DecodeError::MalformedName)
-}
-
-fn short(_: bytes::TryGetError) -> DecodeError {
-    DecodeError::Truncated
 }
 
 #[cfg(test)]
@@ -168,7 +160,10 @@ mod tests {
 
     proptest! {
         #[test]
-        fn any_bytes_are_read_or_refused(mut bytes in proptest::collection::vec(any::<u8>(), 0..80), valid_header: bool) {
+        fn any_bytes_are_read_or_refused(
+            mut bytes in proptest::collection::vec(any::<u8>(), 0..80),
+            valid_header: bool,
+        ) {
             if valid_header && !bytes.is_empty() {
                 bytes[0] = VERSION;
             }

@@ -6,15 +6,18 @@
 //! The invariants of `message` apply. Layouts, big-endian; a name is `len u16 | bytes`:
 //!
 //! ```text
-//! survey: 0x23 | version u8 | shard u8 | rooms u8 | except u8 | survey u64 | ack id u64 | timeout ms u32 | namespace, rooms…, except… | payload …to the end
-//! report: 0x24 | version u8 | shard u8 | what u8 | survey u64 | asked: clients u32, shards u8 / answer: attachments u8, (len u32 | bytes)*, json …to the end
+//! survey: 0x23 | version u8 | shard u8 | rooms u8 | except u8 | survey u64 | ack id u64 | timeout ms u32
+//!         namespace, rooms…, except… | payload …to the end
+//! report: 0x24 | version u8 | shard u8 | what u8 | survey u64, then
+//!         asked: clients u32, shards u8
+//!         answer: attachments u8, (len u32 | bytes)*, json …to the end
 //! ```
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use bytestring::ByteString;
 
 use super::{
-    direct::{put_name, take_name},
+    fields::{put_name, take, take_name, truncated},
     message::DecodeError,
 };
 
@@ -111,13 +114,13 @@ impl Survey {
     }
 
     fn decode(mut bytes: Bytes) -> Result<Survey, DecodeError> {
-        let shard = bytes.try_get_u8().map_err(short)?;
-        let (rooms, except) = (bytes.try_get_u8().map_err(short)?, bytes.try_get_u8().map_err(short)?);
-        let (survey, id) = (bytes.try_get_u64().map_err(short)?, bytes.try_get_u64().map_err(short)?);
-        let timeout_ms = bytes.try_get_u32().map_err(short)?;
-        let namespace = name(&mut bytes)?;
-        let rooms = (0..rooms).map(|_| name(&mut bytes)).collect::<Result<_, _>>()?;
-        let except = (0..except).map(|_| name(&mut bytes)).collect::<Result<_, _>>()?;
+        let shard = bytes.try_get_u8().map_err(truncated)?;
+        let (rooms, except) = (bytes.try_get_u8().map_err(truncated)?, bytes.try_get_u8().map_err(truncated)?);
+        let (survey, id) = (bytes.try_get_u64().map_err(truncated)?, bytes.try_get_u64().map_err(truncated)?);
+        let timeout_ms = bytes.try_get_u32().map_err(truncated)?;
+        let namespace = take_name(&mut bytes)?;
+        let rooms = (0..rooms).map(|_| take_name(&mut bytes)).collect::<Result<_, _>>()?;
+        let except = (0..except).map(|_| take_name(&mut bytes)).collect::<Result<_, _>>()?;
         Ok(Survey { shard, survey, id, timeout_ms, namespace, rooms, except, payload: bytes })
     }
 }
@@ -154,15 +157,16 @@ impl Report {
     }
 
     fn decode(mut bytes: Bytes) -> Result<Report, DecodeError> {
-        let (shard, what) = (bytes.try_get_u8().map_err(short)?, bytes.try_get_u8().map_err(short)?);
-        let survey = bytes.try_get_u64().map_err(short)?;
+        let (shard, what) = (bytes.try_get_u8().map_err(truncated)?, bytes.try_get_u8().map_err(truncated)?);
+        let survey = bytes.try_get_u64().map_err(truncated)?;
         let what = match what {
             ASKED => {
-                let (clients, shards) = (bytes.try_get_u32().map_err(short)?, bytes.try_get_u8().map_err(short)?);
+                let (clients, shards) =
+                    (bytes.try_get_u32().map_err(truncated)?, bytes.try_get_u8().map_err(truncated)?);
                 What::Asked { clients, shards }
             }
             ANSWER => {
-                let count = bytes.try_get_u8().map_err(short)?;
+                let count = bytes.try_get_u8().map_err(truncated)?;
                 let attachments = (0..count).map(|_| attachment(&mut bytes)).collect::<Result<_, _>>()?;
                 let json = ByteString::try_from(bytes).map_err(|_| DecodeError::MalformedName)?;
                 What::Answer { json, attachments }
@@ -182,7 +186,7 @@ impl Said {
 
     /// Reads what `Survey::encode` or `Report::encode` made. Names, payload and attachments are slices of `bytes`.
     pub fn decode(mut bytes: Bytes) -> Result<Said, DecodeError> {
-        let (kind, version) = (bytes.try_get_u8().map_err(short)?, bytes.try_get_u8().map_err(short)?);
+        let (kind, version) = (bytes.try_get_u8().map_err(truncated)?, bytes.try_get_u8().map_err(truncated)?);
         match (kind, version) {
             (KIND_SURVEY, VERSION) => Survey::decode(bytes).map(Said::Survey),
             (KIND_REPORT, VERSION) => Report::decode(bytes).map(Said::Report),
@@ -192,17 +196,9 @@ impl Said {
     }
 }
 
-fn name(bytes: &mut Bytes) -> Result<ByteString, DecodeError> {
-    ByteString::try_from(take_name(bytes)?).map_err(|_| DecodeError::MalformedName)
-}
-
 fn attachment(bytes: &mut Bytes) -> Result<Bytes, DecodeError> {
-    let len = bytes.try_get_u32().map_err(short)? as usize;
-    if bytes.len() < len { Err(DecodeError::Truncated) } else { Ok(bytes.split_to(len)) }
-}
-
-fn short(_: bytes::TryGetError) -> DecodeError {
-    DecodeError::Truncated
+    let len = bytes.try_get_u32().map_err(truncated)? as usize;
+    take(bytes, len)
 }
 
 #[cfg(test)]
@@ -232,7 +228,8 @@ mod tests {
     fn the_encoding_of_broadcasts_and_reports_is_stable() {
         let golden: [(&[u8], Said); 4] = [
             (
-                b"\x23\x01\x01\x01\x01\0\0\0\0\0\0\0\x07\0\0\0\0\0\0\0\x09\0\0\x01\xf4\0\x01/\0\x03red\0\x02id\x81\x0642[0]",
+                b"\x23\x01\x01\x01\x01\0\0\0\0\0\0\0\x07\0\0\0\0\0\0\0\x09\0\0\x01\xf4\
+                  \0\x01/\0\x03red\0\x02id\x81\x0642[0]",
                 Said::Survey(survey()),
             ),
             (
@@ -270,7 +267,10 @@ mod tests {
 
     proptest! {
         #[test]
-        fn any_bytes_are_read_or_refused(mut bytes in proptest::collection::vec(any::<u8>(), 0..64), kind in 0x23u8..0x25) {
+        fn any_bytes_are_read_or_refused(
+            mut bytes in proptest::collection::vec(any::<u8>(), 0..64),
+            kind in 0x23u8..0x25,
+        ) {
             if bytes.len() > 2 {
                 bytes[..2].copy_from_slice(&[kind, VERSION]);
             }

@@ -110,6 +110,20 @@ pub(crate) struct Node {
     thread: Option<JoinHandle<Result<(), RunError>>>,
 }
 
+/// Sets a flag when dropped, so that background threads stop even if the test panics.
+pub(crate) struct SetOnDrop<'a>(pub(crate) &'a AtomicBool);
+
+impl Drop for SetOnDrop<'_> {
+    fn drop(&mut self) {
+        self.0.store(true, SeqCst);
+    }
+}
+
+/// A single-threaded runtime with timers and sockets.
+pub(crate) fn runtime() -> tokio::runtime::Runtime {
+    tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap()
+}
+
 /// The key of the tests' clusters.
 pub(crate) fn key() -> ClusterKey {
     ClusterKey::from_bytes(b"a cluster key for tests, 32 bytes or more").unwrap()
@@ -129,7 +143,7 @@ impl Node {
         let (sender, receiver) = mpsc::channel();
         let (stopping, handler) = (stop.clone(), recorder.clone());
         let thread = std::thread::spawn(move || {
-            let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
+            let runtime = runtime();
             runtime.block_on(async move {
                 let driver = bind(config).unwrap();
                 sender.send((driver.handle(), std::fs::read_link("/proc/thread-self").unwrap())).unwrap();
@@ -154,7 +168,7 @@ impl Node {
 
     /// Sends a request to a node and waits for the reply.
     pub(crate) fn request(&self, to: u16, body: impl Into<Bytes>, within: Duration) -> Result<Bytes, RequestError> {
-        let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
+        let runtime = runtime();
         runtime.block_on(self.mesh.request(NodeId(to), body.into(), within))
     }
 

@@ -70,7 +70,7 @@ impl Proxy {
             (socket.local_addr().unwrap(), Arc::new(Shared::default()), CancellationToken::new());
         let (for_thread, stopping) = (shared.clone(), stop.clone());
         let thread = std::thread::spawn(move || {
-            let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
+            let runtime = super::runtime();
             runtime.block_on(async move {
                 let front = Arc::new(UdpSocket::from_std(socket).unwrap());
                 let run = run(front, for_thread, seed);

@@ -176,7 +176,8 @@ proptest! {
     #[test]
     fn a_frame_survives_the_wire(
         room in "[a-z]{1,40}", id in "[a-z]{0,64}", n in any::<u64>(), prev in any::<u64>(),
-        except in proptest::collection::vec("[a-z]{1,20}", 0..4), payload in proptest::collection::vec(any::<u8>(), 0..300),
+        except in proptest::collection::vec("[a-z]{1,20}", 0..4),
+        payload in proptest::collection::vec(any::<u8>(), 0..300),
     ) {
         let frame = Frame {
             room: RoomKey::new("/n", &room), id: id.into(), n, prev,

@@ -1,0 +1,34 @@
+//! Readers and writers of the variable-length fields in hand-encoded messages.
+
+use bytes::{Buf, BufMut, Bytes, BytesMut, TryGetError};
+use bytestring::ByteString;
+
+use super::error::DecodeError;
+
+/// Splits off the next `len` bytes.
+pub(crate) fn take(bytes: &mut Bytes, len: usize) -> Result<Bytes, DecodeError> {
+    if bytes.len() < len { Err(DecodeError::Truncated) } else { Ok(bytes.split_to(len)) }
+}
+
+/// Splits off the next `len` bytes, which must be UTF-8.
+pub(crate) fn take_text(bytes: &mut Bytes, len: usize) -> Result<ByteString, DecodeError> {
+    ByteString::try_from(take(bytes, len)?).map_err(|_| DecodeError::MalformedName)
+}
+
+/// Reads a name: `len u16 | UTF-8 bytes`.
+pub(super) fn take_name(bytes: &mut Bytes) -> Result<ByteString, DecodeError> {
+    let len = bytes.try_get_u16().map_err(truncated)?;
+    take_text(bytes, usize::from(len))
+}
+
+/// Writes a name as `len u16 | bytes`, truncating it if its length does not fit.
+pub(super) fn put_name(out: &mut BytesMut, name: &[u8]) {
+    let name = &name[..name.len().min(usize::from(u16::MAX))];
+    out.put_u16(u16::try_from(name.len()).unwrap_or(u16::MAX));
+    out.put_slice(name);
+}
+
+/// Converts the error of reading an integer past the end of a message.
+pub(crate) fn truncated(_: TryGetError) -> DecodeError {
+    DecodeError::Truncated
+}
