@@ -11,6 +11,7 @@ mod context;
 mod dialler;
 mod failure_log;
 mod link_tasks;
+mod links;
 mod state;
 #[cfg(test)]
 mod tests;

@@ -4,7 +4,6 @@
 //! result to the event loop.
 
 use std::{
-    collections::BTreeMap,
     net::SocketAddr,
     sync::{Arc, atomic::Ordering::Relaxed},
     time::{Duration, Instant},
@@ -14,13 +13,12 @@ use quinn::Endpoint;
 use tokio::sync::mpsc;
 use tokio_util::task::TaskTracker;
 
-use super::context::Context;
+use super::{context::Context, links::Links};
 use crate::{
-    Config, NodeId, clock,
+    Config, Handler, NodeId, clock,
     endpoint::Transport,
     handshake::{self, Direction, LocalNode, Target},
     input::Input,
-    link::Link,
     peers::Peers,
     rng::SplitMix,
     seeds::{self, Seeds},
@@ -81,9 +79,8 @@ impl Dialler {
     }
 
     /// Dials the resolved seed addresses that have no link yet.
-    pub(super) fn handle_seeds(&mut self, found: Vec<SocketAddr>, links: &BTreeMap<NodeId, Arc<Link>>) {
-        let linked =
-            |addr| links.values().any(|link| link.connection.remote_address() == addr || link.peer.addr == addr);
+    pub(super) fn handle_seeds(&mut self, found: Vec<SocketAddr>, links: &Links<impl Handler>) {
+        let linked = |addr| links.iter().any(|link| link.connection.remote_address() == addr || link.peer.addr == addr);
         for addr in self.seeds.handle_resolved(found, linked) {
             self.dial(None, addr);
         }

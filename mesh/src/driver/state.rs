@@ -1,12 +1,8 @@
 //! The state of the driver's event loop, and how each input changes it.
 //!
-//! Invariants:
-//! - There is at most one link per node: the one in `links`.
-//! - `LinkUp` and `LinkDown` are delivered exactly when `links` changes.
-//! - All membership outputs are performed before the loop sleeps.
+//! All membership outputs are performed before the loop sleeps.
 
 use std::{
-    collections::BTreeMap,
     net::SocketAddr,
     sync::{Arc, atomic::Ordering::Relaxed},
     time::Instant,
@@ -16,7 +12,7 @@ use bytes::Bytes;
 use quinn::ConnectionError;
 use tokio::sync::oneshot;
 
-use super::{context::Context, dialler::Dialler, failure_log::FailureLog, link_tasks};
+use super::{context::Context, dialler::Dialler, failure_log::FailureLog, link_tasks, links::Links};
 use crate::{
     ClusterKeys, Config, Event, Handler, NodeId, RefusalReason, RotateError, RunError,
     close::{CloseCode, Failure, FailureKind, close},
@@ -37,7 +33,7 @@ pub(super) struct State<H> {
     dialler: Dialler,
     context: Context<H>,
     membership: Membership,
-    links: BTreeMap<NodeId, Arc<Link>>,
+    links: Links<H>,
     leaving: Option<Leaving>,
     failures: FailureLog,
 }
@@ -60,7 +56,7 @@ impl<H: Handler> State<H> {
         let own_addresses = [context.shared.address, membership.identity().addr];
         State {
             dialler: Dialler::new(&config, transport, &context, own_addresses, rng),
-            links: BTreeMap::new(),
+            links: Links::new(context.clone()),
             leaving: None,
             failures: FailureLog::default(),
             config,
@@ -103,11 +99,9 @@ impl<H: Handler> State<H> {
 
     pub(super) fn handle_input(&mut self, input: Input, now: Instant) -> Result<(), RunError> {
         match input {
-            Input::Authenticated { peer: authenticated, direction } => {
-                self.handle_authenticated(authenticated, direction, now)
-            }
-            Input::TwinProbed { peer: authenticated, direction, earlier, alive } => {
-                self.handle_twin_probed(authenticated, direction, &earlier, alive, now)
+            Input::Authenticated { peer, direction } => self.handle_authenticated(peer, direction, now),
+            Input::TwinProbed { peer, direction, earlier, alive } => {
+                self.handle_twin_probed(peer, direction, &earlier, alive, now);
             }
             Input::Failed { failure, direction } => return self.handle_failed(failure, direction, now),
             Input::Closed { link, error } => return self.handle_ended(&link, error, now),
@@ -128,12 +122,7 @@ impl<H: Handler> State<H> {
 
     /// Closes every link, and notifies the handler and the callers waiting in `Mesh::leave`.
     pub(super) fn stop(&mut self, reason: &str) {
-        let links = std::mem::take(&mut self.links);
-        self.publish_links();
-        for link in links.into_values() {
-            close(&link.connection, CloseCode::Leaving, reason);
-            self.notify_link_down(&link, reason.to_owned());
-        }
+        self.links.close_all(reason);
         if reason == "stopping" {
             self.dialler.transport.endpoint().close(CloseCode::Leaving.code(), reason.as_bytes());
         }
@@ -167,7 +156,7 @@ impl<H: Handler> State<H> {
         let mut outdated = Vec::new();
         for member in self.membership.peers() {
             let (peer, alive) = (member.id(), member.state() != foca::State::Down);
-            let link = self.links.get(&peer.node).filter(|link| link.peer.generation < peer.generation);
+            let link = self.links.get(peer.node).filter(|link| link.peer.generation < peer.generation);
             outdated.extend(link.cloned());
             self.dialler.peers.handle_member(peer.node, peer.generation, peer.addr, alive, now);
         }
@@ -180,7 +169,7 @@ impl<H: Handler> State<H> {
     }
 
     fn gossip(&mut self, to: &Identity, packet: Bytes, now: Instant) {
-        if let Some(link) = self.links.get(&to.node) {
+        if let Some(link) = self.links.get(to.node) {
             count(&self.context.shared.counters.gossip_sent);
             link.gossip(packet, &self.context.tracker);
             return;
@@ -190,7 +179,7 @@ impl<H: Handler> State<H> {
     }
 
     fn push_pull(&self, with: NodeId) {
-        let Some(link) = self.links.get(&with) else { return };
+        let Some(link) = self.links.get(with) else { return };
         count(&self.context.shared.counters.rosters);
         let (inputs, limit) = (self.context.inputs.clone(), self.config.timings.dial_timeout);
         self.context.tracker.spawn(link_tasks::push_pull(inputs, link.clone(), self.membership.roster(), limit));
@@ -214,7 +203,7 @@ impl<H: Handler> State<H> {
     fn handle_authenticated(&mut self, authenticated: Box<Authenticated>, direction: Direction, now: Instant) {
         self.dialler.handle_dialled(direction);
         let peer = &authenticated.hello.identity;
-        let linked = self.links.get(&peer.node);
+        let linked = self.links.get(peer.node);
         let known = self.membership.peers().map(foca::Member::id).find(|known| known.node == peer.node);
         let latest = linked.map(|link| &link.peer).into_iter().chain(known).max_by_key(|known| known.generation);
         let generations = (linked.map(|link| link.peer.generation), known.map(|known| known.generation));
@@ -253,7 +242,7 @@ impl<H: Handler> State<H> {
         alive: bool,
         now: Instant,
     ) {
-        let linked = self.links.get(&earlier.node()).is_some_and(|current| Arc::ptr_eq(current, earlier));
+        let linked = self.links.is_current(earlier);
         if alive && linked {
             let reason = twin(&earlier.peer, &authenticated.hello.identity);
             tracing::error!("{reason}");
@@ -271,12 +260,12 @@ impl<H: Handler> State<H> {
         authenticated: &Authenticated,
         direction: Direction,
         code: CloseCode,
-        words: &str,
+        reason: &str,
         now: Instant,
     ) {
-        close(&authenticated.connection, code, words);
-        if let Some(reason) = Failure::closed_locally(code, words).refusal {
-            self.context.shared.counters.refusals.count(reason);
+        close(&authenticated.connection, code, reason);
+        if let Some(refusal) = Failure::closed_locally(code, reason).refusal {
+            self.context.shared.counters.refusals.count(refusal);
         }
         self.dialler.handle_failed(direction, now);
     }
@@ -291,20 +280,11 @@ impl<H: Handler> State<H> {
             peer.addr.set_ip(remote);
         }
         let lower = self.config.node < peer.node;
-        if let Some(old) = self.links.remove(&peer.node) {
-            // The old link is to the same incarnation: the lower ordinal has chosen the new connection.
-            close(&old.connection, CloseCode::Duplicate, "replaced");
-            self.notify_link_down(&old, "replaced by a new connection".to_owned());
-        }
         self.learn_address(observed, now);
         self.dialler.peers.handle_member(peer.node, peer.generation, peer.addr, true, now);
         self.dialler.peers.handle_link_up(peer.node);
         let (link, waiting) = Link::new(peer.clone(), connection);
-        self.links.insert(peer.node, link.clone());
-        self.publish_links();
-        count(&self.context.shared.counters.links_up);
-        tracing::info!(node = %peer.node, generation = peer.generation, name = %peer.name, "link up");
-        self.context.handler.handle(Event::LinkUp { node: peer.node, generation: peer.generation });
+        self.links.insert(&link);
         link_tasks::start(&self.context, &link, control, lower, waiting);
         self.membership.handle_link_up(peer, now);
     }
@@ -360,7 +340,7 @@ impl<H: Handler> State<H> {
         if rotated.is_ok() {
             let names: Vec<_> = keys.iter().map(crate::ClusterKey::name).collect();
             tracing::info!(keys = ?names, "cluster keys changed");
-            let old = self.links.values().filter(|link| !self.dialler.transport.accepts(&link.connection));
+            let old = self.links.iter().filter(|link| !self.dialler.transport.accepts(&link.connection));
             for link in old.cloned().collect::<Vec<_>>() {
                 const REASON: &str = "the cluster key it came with is not accepted any more";
                 close(&link.connection, CloseCode::Rekeyed, REASON);
@@ -372,25 +352,12 @@ impl<H: Handler> State<H> {
     }
 
     fn handle_closed(&mut self, link: &Arc<Link>, reason: &str, now: Instant) {
-        let node = link.node();
-        if !self.links.get(&node).is_some_and(|current| Arc::ptr_eq(current, link)) {
-            return;
+        if self.links.remove(link, reason) {
+            self.dialler.peers.handle_link_down(link.node(), now);
+            if self.links.is_empty() {
+                self.dialler.seeds.handle_alone(now);
+            }
         }
-        self.links.remove(&node);
-        self.publish_links();
-        self.dialler.peers.handle_link_down(node, now);
-        if self.links.is_empty() {
-            self.dialler.seeds.handle_alone(now);
-        }
-        self.notify_link_down(link, reason.to_owned());
-    }
-
-    fn notify_link_down(&self, link: &Link, reason: String) {
-        link.end();
-        count(&self.context.shared.counters.links_down);
-        let (node, generation) = (link.node(), link.peer.generation);
-        tracing::info!(%node, generation, reason, "link down");
-        self.context.handler.handle(Event::LinkDown { node, generation, reason });
     }
 
     fn handle_leave(&mut self, done: oneshot::Sender<()>, now: Instant) {
@@ -415,10 +382,6 @@ impl<H: Handler> State<H> {
             self.membership.handle_address(observed.ip(), now);
             self.dialler.seeds.handle_own_address(self.membership.identity().addr);
         }
-    }
-
-    fn publish_links(&self) {
-        self.context.shared.links.store(Arc::new(self.links.clone()));
     }
 }
 
