@@ -133,8 +133,8 @@ impl Mesh {
         self.shared.seeded.load(Relaxed)
     }
 
-    /// Bytes received in a lane from a node since its link came up; 0 without a link. The count also grows while a large frame
-    /// is incomplete, which shows that the node is alive although the frames behind that one are delayed.
+    /// Bytes received in a lane from a node since its link came up; 0 without a link. The count also grows while a
+    /// large frame is incomplete, which shows that the node is alive although the frames behind that one are delayed.
     pub fn received_bytes(&self, from: NodeId, lane: u8) -> u64 {
         self.shared.links.load().get(&from).and_then(|link| link.lane(lane)).map_or(0, |lane| lane.received.read().1)
     }

@@ -208,8 +208,8 @@ pub(crate) fn superseded(later: &Identity, earlier: &Identity) -> String {
 const GENERATION_LABEL: &str = "; generation ";
 
 impl RunError {
-    /// For [`RunError::Superseded`]: the later generation that the cluster knows, if the peer named it. A process that has not served
-    /// yet may start again with a higher one.
+    /// For [`RunError::Superseded`]: the later generation that the cluster knows, if the peer named it. A process that
+    /// has not served yet may start again with a higher one.
     pub fn later_generation(&self) -> Option<u64> {
         let RunError::Superseded { reason, .. } = self else { return None };
         reason.rsplit_once(GENERATION_LABEL)?.1.parse().ok()

@@ -22,7 +22,7 @@ const POINT: u8 = b'n';
 /// The first byte hashed for a slot, so that the hash input of a slot never equals that of a point.
 const SLOT: u8 = b's';
 
-/// One point of a node on the ring. Its hash is written by hand over explicit bytes: a derive may change with the compiler.
+/// One point of a node on the ring. Its hash is written by hand, because a derived one may change with the compiler.
 #[derive(Clone, Copy)]
 struct Point {
     node: NodeId,

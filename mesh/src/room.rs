@@ -25,7 +25,8 @@ impl RoomKey {
         key.contains('\0').then_some(RoomKey(key))
     }
 
-    /// A copy with its own allocation, for keys that outlive their frame: a decoded key shares the buffer of the whole frame.
+    /// A copy with its own allocation, for keys that outlive their frame: a decoded key shares the buffer of the whole
+    /// frame.
     pub(crate) fn detached(&self) -> RoomKey {
         RoomKey(ByteString::from(&*self.0))
     }

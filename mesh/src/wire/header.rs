@@ -43,7 +43,8 @@ pub(crate) enum Kind {
     PipeAck = 0x0b,
     /// One frame of the application.
     Application = 0x10,
-    /// Part of a frame of the application that exceeds `MAX_FRAME`: `bytes that follow u32 | bytes`. Earlier versions skip it.
+    /// Part of a frame of the application that exceeds `MAX_FRAME`: `bytes that follow u32 | bytes`. Earlier versions
+    /// skip it.
     Fragment = 0x11,
 }
 

@@ -1,7 +1,7 @@
 //! Notices about a node's store: whether it works, what it holds of slots without an owner, and backfill progress.
 //!
-//! Layout: `kind u8 (0x26) | bincode`. Version 0.1 skips this kind and never sends it, so a notice also shows that its sender
-//! serves incremental backfill.
+//! Layout: `kind u8 (0x26) | bincode`. Version 0.1 skips this kind and never sends it, so a notice also shows that its
+//! sender serves incremental backfill.
 
 use bincode::{BorrowDecode, Encode};
 use bytes::Bytes;
@@ -17,7 +17,8 @@ pub(super) const KIND_NOTICE: u8 = 0x26;
 /// A notice about the sender's store.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Encode, BorrowDecode)]
 pub(crate) enum Notice {
-    /// The state of the sender's store. Sent on every new link, on every change, and repeatedly while the store has failed.
+    /// The state of the sender's store. Sent on every new link, on every change, and repeatedly while the store has
+    /// failed.
     Store { failed: bool },
     /// To a draining node: the sender's backfill has advanced since the last such notice.
     Progress,
