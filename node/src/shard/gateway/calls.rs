@@ -135,7 +135,7 @@ impl Gateway {
                 self.call(expected.asker, now, |_, socket| call(socket, ack));
             }
             Waiter::Survey(back) => {
-                back.report(ack.map_or(Report::Silence, Report::Answer), &self.env, &mut self.outgoing)
+                back.report(ack.map_or(Report::Silence, Report::Answer), &self.env, &mut self.outgoing);
             }
         }
     }

@@ -250,7 +250,7 @@ impl Gateway {
                 }
             }
             Deed::Disconnect(leaving) => {
-                command.sockets.iter().for_each(|socket| self.disconnect(socket, *leaving, now))
+                command.sockets.iter().for_each(|socket| self.disconnect(socket, *leaving, now));
             }
             Deed::Flush(_) => {
                 for room in command.affected_rooms(&self.clients, &self.rooms) {

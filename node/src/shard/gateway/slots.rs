@@ -77,7 +77,7 @@ impl SlotDriver {
             (None, Some(member)) => self.slots.handle_join_present(room, want, member, ask, now, clock::wall_ms()),
             (Some(shard), None) => forward(outgoing, shard, SlotRequest::Join { room: room.clone(), want, ask }),
             (Some(shard), Some(member)) => {
-                forward(outgoing, shard, SlotRequest::JoinPresent { room: room.clone(), want, member, ask })
+                forward(outgoing, shard, SlotRequest::JoinPresent { room: room.clone(), want, member, ask });
             }
         }
     }

@@ -242,7 +242,7 @@ impl Gateway {
             let context = self.env.context.clone();
             // After a panic here there is nothing left to close.
             self.catch_panic(|gateway| {
-                context.handler.on_disconnect(&mut Socket::going(gateway, asker.clone(), now), why)
+                context.handler.on_disconnect(&mut Socket::going(gateway, asker.clone(), now), why);
             });
         }
         let Some(socket) = self.clients.remove_socket(asker) else { return };

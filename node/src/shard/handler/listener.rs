@@ -65,7 +65,7 @@ impl Drop for Listener {
     fn drop(&mut self) {
         let room = self.room.clone();
         self.node.speak(self.room.slot(), Speaker::Program, move |socket| {
-            socket.gateway.remove_closed_listeners(&room, socket.now)
+            socket.gateway.remove_closed_listeners(&room, socket.now);
         });
     }
 }
